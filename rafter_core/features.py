@@ -78,3 +78,6 @@ VECTOR_SIGNS_LEVEL: Final = 6  # CONFIG SET exact-vector-search
 SEARCH_RULES_LEVEL: Final = 6  # revised queries and scores; wide schemas; JSON.GET FORMAT
 SHARED_READS_LEVEL: Final = 6  # RAFTER.VERSION can list the changed keys, so reads share rounds
 GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both nodes support it
+
+EXECUTION_TIMES_LEVEL: Final = 7  # replies have the execution time of each command; RAFTER.TOP
+LOADED_SCRIPTS_LEVEL: Final = 7  # the scripts of SCRIPT LOAD are evicted last

@@ -37,6 +37,8 @@ class Slices:
     ) -> None:
         """`on_error` receives a job's exception. The state that it changed is then unreliable."""
         self.now_seconds = now_seconds
+        self.checked_seconds = 0.0
+        """When `is_late` was last called."""
         self._end_seconds = 0.0
         self.call_soon = call_soon
         self._on_error = on_error
@@ -76,7 +78,8 @@ class Slices:
 
     def is_late(self) -> bool:
         """Return whether this loop iteration has used up its time budget."""
-        return self.now_seconds() >= self._end_seconds
+        self.checked_seconds = self.now_seconds()
+        return self.checked_seconds >= self._end_seconds
 
     def lazy_free(self, parts: Sequence[object]) -> None:
         """Free large objects part by part, since freeing a million objects takes long too.

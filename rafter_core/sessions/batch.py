@@ -93,6 +93,8 @@ class BatchOutcome(NamedTuple):
 
     status: BatchStatus
     results: list[Any]
+    times: list[int] | None = None
+    """The execution time of each command, if the leader has measured it."""
 
 
 class Batch:

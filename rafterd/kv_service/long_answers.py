@@ -3,8 +3,10 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
+from rafter_core.sessions.batch import BatchOutcome
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafterd.kv_service.deferred_reads import within_limit
@@ -35,6 +37,7 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
             replica.add_slow_read(_read_incrementally(service, machine, requests[position:]))
             return
         results = machine.look_up_some(commands, request.admitted_ms)
+        request.times = machine.read_times
         count = len(results)
         limit_results(request, results, 0)
         has_long_results = take_long_results(machine)
@@ -72,6 +75,7 @@ def _read_rest(
     while begin < len(commands):
         end, steps = slice_end(commands, begin) if is_long else (len(commands), 0)
         results = machine.look_up_some(commands[begin:end], request.admitted_ms)
+        request.add_times(begin, machine.read_times)
         limit_results(request, results, begin)
         begin += len(results)
         unsent += results
@@ -86,6 +90,13 @@ def _read_rest(
         yield steps or len(results)
     if is_long:
         machine.lazy_free(commands)
+
+
+def take_outcome(request: Request, outcome: BatchOutcome) -> None:
+    """Prepare the answer to a write that was just applied."""
+    limit_results(request, outcome.results, 0)
+    if outcome.times is not None:
+        request.add_times(0, outcome.times)
 
 
 def limit_results(request: Request, results: list[Any], start: int) -> None:
@@ -117,28 +128,42 @@ def answer_in_pages(
         if done < at:
             service.answer(request, status, results[done:at], start + done, is_last=False)
         done = at + 1
-        result: Any = found
-        if isinstance(found, LongCommand):
-            result = yield from service.with_keepalives(found.executed(), [request], start + at)
-        limited = within_limit(request, result, start + at)
-        if limited is not result or not isinstance(result, PagedArray):
-            service.answer(request, status, [limited], start + at, is_last=False)
-            if isinstance(result, PagedArray):
-                result.abandon()
-                machine.lazy_free_source(result)
-                yield STEPS_PER_SLICE
-            continue
-        page = [PAGE, result.mark, 0, []]
-        service.answer(request, status, [page], start + at, is_last=False)
-        for position, values in result.wire_pages():
-            if values:
-                page = [PAGE, result.mark, position, values]
-                service.answer(request, status, [page], start + at, is_last=False)
-            yield max(STEPS_PER_SLICE, len(values))
-        machine.lazy_free_source(result)
+        work, times = _answer_long(service, machine, request, found, start + at, status), [0]
+        slices = machine.slices
+        yield from work if slices is None else timed(work, slices.now_seconds, times, 0)
+        request.add_times(start + at, times)
     service.answer(request, status, results[done:], start + done, is_last)
     if len(results) > BATCH_COMMANDS_MAX and not request.is_read:
         machine.lazy_free(request.batch.commands)
+
+
+def _answer_long(
+    service: GroupService,
+    machine: KeyValueMachine,
+    request: Request,
+    found: LongResult,
+    at: int,
+    status: ReplyStatus,
+) -> Work:
+    result: Any = found
+    if isinstance(found, LongCommand):
+        result = yield from service.with_keepalives(found.executed(), [request], at)
+    limited = within_limit(request, result, at)
+    if limited is not result or not isinstance(result, PagedArray):
+        service.answer(request, status, [limited], at, is_last=False)
+        if isinstance(result, PagedArray):
+            result.abandon()
+            machine.lazy_free_source(result)
+            yield STEPS_PER_SLICE
+        return
+    page = [PAGE, result.mark, 0, []]
+    service.answer(request, status, [page], at, is_last=False)
+    for position, values in result.wire_pages():
+        if values:
+            page = [PAGE, result.mark, position, values]
+            service.answer(request, status, [page], at, is_last=False)
+        yield max(STEPS_PER_SLICE, len(values))
+    machine.lazy_free_source(result)
 
 
 def take_long_results(machine: KeyValueMachine) -> bool:

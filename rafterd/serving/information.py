@@ -9,12 +9,13 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
+from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.server.front_end.monitoring.client_statistics import (
     BUCKETS_AT,
     CALLS,
+    EXECUTION_TICKS,
     FAILED,
-    MICROSECONDS,
     REJECTED,
     bucket_end,
 )
@@ -127,7 +128,7 @@ def _processor_seconds(shared: SharedState) -> dict[str, object]:
 
 
 def _command_text(row: list[int]) -> str:
-    calls, microseconds = row[CALLS], row[MICROSECONDS]
+    calls, microseconds = row[CALLS], row[EXECUTION_TICKS] // TICKS_PER_MICROSECOND
     return (
         f"calls={calls},usec={microseconds},usec_per_call={microseconds / max(calls, 1):.2f},"
         f"rejected_calls={row[REJECTED]},failed_calls={row[FAILED]}"

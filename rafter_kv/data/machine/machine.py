@@ -55,6 +55,7 @@ from rafter_kv.data.machine.steps import (
     WATCH,
     step_of,
 )
+from rafter_kv.data.machine.stopwatch import Stopwatch, timed
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.search.index_set import settling
 from rafter_kv.data.slot_transfer.commands import (
@@ -138,6 +139,8 @@ class KeyValueMachine(MachineState):
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
+        self._times: list[int] | None = None
+        """The execution times of the current batch, if this replica has proposed it."""
         self._suspended: Incremental[list[BatchOutcome]] | None = None
 
     def watch_with(self, watch: KeyWatch) -> None:
@@ -227,8 +230,9 @@ class KeyValueMachine(MachineState):
                 repeated = yield from self._repeat_batch(batch, session.results[sequence])
                 outcomes.append(repeated)
             else:
+                self._times = None if batch is None or self.slices is None else []
                 results = yield from self._run_batch(session, sequence, batch, blob, is_large)
-                outcomes.append(new_tuple(BatchOutcome, (status, results)))
+                outcomes.append(new_tuple(BatchOutcome, (status, results, self._times)))
         self._resume_feeds(outcomes)
         while not self._append_to_feeds():
             yield STEPS_PER_SLICE
@@ -348,7 +352,7 @@ class KeyValueMachine(MachineState):
         recorded = dict(zip(batch.write_positions, written, strict=True))
         results: list[Result] = []
         for at, command in enumerate(batch.commands):
-            result = recorded[at] if at in recorded else self._look_up([command], 0, False)[0]
+            result = recorded[at] if at in recorded else self._look_up([command], 0, None)[0]
             if isinstance(result, LongCommand):
                 result = yield from result.executed()
             results.append(result)
@@ -363,12 +367,10 @@ class KeyValueMachine(MachineState):
         is_huge = not isinstance(blob, bytes) or len(blob) > _UNPACKED_BYTES_MAX
         commands: Sequence[Arguments]
         try:
-            if batch is not None:
-                commands = batch.commands
-            elif is_huge:
+            if batch is None and is_huge:
                 commands = yield from unpacking_commands(blob)
             else:
-                commands = unpack_commands(blob)
+                commands = unpack_commands(blob) if batch is None else batch.commands
         except BatchError as error:  # the leader has checked it, so it is not a client's fault
             raise PayloadError(f"a batch is unreadable: {error}") from error
         self._replies.begin(_logged_positions(batch))
@@ -391,13 +393,13 @@ class KeyValueMachine(MachineState):
         while len(results) < len(waiting):
             end, cost = slice_end(waiting, len(results)) if is_paged else (len(waiting), 1)
             count = len(results)
-            is_done = self._execute(waiting, end, results)
+            is_done = self._execute_timed(waiting, end, results)
             if is_paged or not is_done:
                 has_yielded = True
                 self.running_command = max(0, len(results) - 1)
                 yield cost if is_done else 1
                 if len(results) > count and isinstance(results[-1], LongResult):
-                    yield from self._complete(waiting[len(results) - 1], results)
+                    yield from self._timed(self._complete(waiting[len(results) - 1], results))
             if self._watch is not None:
                 self._watch.collect(self._databases)
         if self._watch is not None:
@@ -405,6 +407,8 @@ class KeyValueMachine(MachineState):
         if known is not None:
             self._databases.repeat_reads(False)
             results = fit_results(known + results, len(commands))
+            if self._times is not None:
+                self._times = ([0] * len(known) + self._times)[: len(commands)]
         positions = None if batch is None else batch.write_positions
         written = results if positions is None else [results[at] for at in positions]
         if has_yielded:
@@ -439,7 +443,29 @@ class KeyValueMachine(MachineState):
             results.append(SKIPPED)
         return True
 
-    def _execute(self, commands: Sequence[Arguments], end: int, results: list[Result]) -> bool:
+    def _timed(self, rest: Incremental[None]) -> Incremental[None]:
+        """Count incremental work towards the time of the last command."""
+        slices, times = self.slices, self._times
+        return rest if slices is None or not times else timed(rest, slices.now_seconds, times, -1)
+
+    def _execute_timed(
+        self, commands: Sequence[Arguments], end: int, results: list[Result]
+    ) -> bool:
+        slices, times = self.slices, self._times
+        if slices is None or times is None:
+            return self._execute(commands, end, results, None)
+        stopwatch = Stopwatch(slices, times)
+        is_done = self._execute(commands, end, results, stopwatch)
+        stopwatch.catch_up(len(results))
+        return is_done
+
+    def _execute(
+        self,
+        commands: Sequence[Arguments],
+        end: int,
+        results: list[Result],
+        stopwatch: Stopwatch | None,
+    ) -> bool:
         """Run the commands without a result, up to `end` or a chain's early end. The hot loop.
 
         Returns False if it has stopped: after a `LongResult`, or because the time is over.
@@ -464,6 +490,8 @@ class KeyValueMachine(MachineState):
                     continue
                 database, command = split_database(marked)
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
+            if stopwatch is not None:
+                stopwatch.catch_up(len(results))
             try:
                 if operation is not None:
                     keyspace.note_command(command, now_ms)
@@ -476,9 +504,10 @@ class KeyValueMachine(MachineState):
                 results.append(result)
                 return False
             results.append(self._replies.take(word_at(command, 0), result, len(results)))
+            is_late = self.is_late() if stopwatch is None else stopwatch.lap()
             if self._chain_end and self._ends_chain(marked, result, results):
                 break
-            if self.is_late():
+            if is_late:
                 return False
         return True
 

@@ -25,6 +25,7 @@ from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.machine.steps import TOGETHER, VERSION, WATCH
+from rafter_kv.data.machine.stopwatch import Stopwatch
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.search.builder import Builder
 from rafter_kv.data.state.awaited_keys import await_key, forget_key, take_touched
@@ -82,6 +83,8 @@ class MachineState(KeyedMachine):
         """Evaluates a RUN that is a read, given its database and the time; set by the server."""
         self.has_long_results = False
         """Whether long results were made since this was reset. No entry is applied meanwhile."""
+        self.read_times: list[int] = []
+        """The execution times for the last `look_up_some`; empty without `slices`."""
         self.index_builder = Builder()
         self._is_mid_entry = False
         self._sessions = Sessions()
@@ -287,14 +290,18 @@ class MachineState(KeyedMachine):
         assert isinstance(query, tuple), "a query is (commands, now_ms)"
         commands, now_ms = query
         self._check_between_entries()
-        return self._look_up(commands, now_ms, False)
+        return self._look_up(commands, now_ms, None)
 
     def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
         """Like `lookup`, for as many commands as time allows, and at least one."""
         self._check_between_entries()
-        return self._look_up(commands, now_ms, True)
+        slices, self.read_times = self.slices, []
+        stopwatch = None if slices is None else Stopwatch(slices, self.read_times)
+        return self._look_up(commands, now_ms, stopwatch)
 
-    def _look_up(self, commands: Sequence[Arguments], now_ms: int, may_stop: bool) -> list[Result]:
+    def _look_up(
+        self, commands: Sequence[Arguments], now_ms: int, stopwatch: Stopwatch | None
+    ) -> list[Result]:
         now_ms = max(now_ms, self._timestamp_ms)
         results: list[Result] = []
         for marked in commands:
@@ -311,6 +318,8 @@ class MachineState(KeyedMachine):
                         continue
                     result = whole_text(text)
                 else:
+                    if stopwatch is not None:
+                        stopwatch.catch_up(len(results))
                     operation = READ_OPERATIONS.get(name)
                     if operation is None:
                         result = self._read_for_router(marked, now_ms)
@@ -320,9 +329,13 @@ class MachineState(KeyedMachine):
                 result = error.line
             if isinstance(result, LongResult):
                 self.has_long_results = True
+            if stopwatch is not None:
+                stopwatch.catch_up(len(results))  # the GETs before one that is long, or has failed
             results.append(result)
-            if may_stop and self.is_late():
+            if stopwatch is not None and stopwatch.lap():
                 break
+        if stopwatch is not None:
+            stopwatch.catch_up(len(results))
         return results
 
     def _read_for_router(self, marked: Arguments, now_ms: int) -> Result:

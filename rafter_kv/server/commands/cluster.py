@@ -266,7 +266,7 @@ def _search(connection: ClientConnection, number: int, count: int | None) -> Res
     def end(error: str | None) -> None:
         deliver((slot,), (position,), (error or (found if count is None else kept[:count]),))
 
-    SlotWalk(connection.groups, slot.connection, ((number, number),), b"*", take, end).ask()
+    SlotWalk(connection.groups, slot, position, ((number, number),), b"*", take, end).ask()
     return PENDING
 
 

@@ -35,7 +35,7 @@ _OFF: Final = (
 _ABOUT: Final = (
     "\nThe time of a command is that from its arrival to its reply, so it contains the log, the "
     "other nodes and the commands before it.\n"
-    "- SLOWLOG GET shows commands that took long.\n"
+    "- SLOWLOG GET shows commands whose execution took long.\n"
     "- LATENCY HISTOGRAM tells how long the commands of each kind take.\n"
     "- /metrics tells how long the disk takes for a sync, and how far event loops are behind.\n"
 )

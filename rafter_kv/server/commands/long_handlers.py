@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.long_commands import run_inline
+from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import LongCommand, Result
 from rafter_kv.server.front_end.acl.user_list import ClusterSettings, Finish
 from rafter_kv.server.front_end.connection_state import HoldReason, Stage
@@ -41,7 +43,7 @@ def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
     hold = connection.hold(HoldReason.COMMAND)
 
     def run() -> Work:
-        work = rest.executed()
+        work = timed(rest.executed(), monotonic, slot.times, position)
         while connection.state.stage is not Stage.CLOSED:
             connection.current_slot, connection.current_position = slot, position
             try:

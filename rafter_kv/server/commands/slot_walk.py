@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data.commands.slot_scan import Round
 from rafter_kv.results import Result
-from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource, joined_error
+from rafter_kv.server.front_end.in_flight.reply_slot import Answers, Replies, joined_error
 from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
@@ -21,16 +21,17 @@ if TYPE_CHECKING:
 
 
 class Rounds:
-    """Executes one round at a time."""
+    """Executes one round at a time, for the command at a position of a slot."""
 
-    def __init__(self, front_end: Groups, source: CommandSource) -> None:
+    def __init__(self, front_end: Groups, slot: Replies, position: int) -> None:
         self._front_end = front_end
-        self._source = source
+        self._slot, self._position, self._source = slot, position, slot.connection
 
     def ask(self) -> None:
         """Plan the next round by the current table, and submit it."""
         planned = self._plan()
         pages = Answers(self._source, len(planned.groups), partial(self._answered, planned))
+        pages.charge_to(self._slot, self._position)
         for part, group in enumerate(planned.groups):
             self._front_end.submit(group, planned.command.copy(), False, pages, part)
 
@@ -63,13 +64,14 @@ class SlotWalk(Rounds):
     def __init__(
         self,
         front_end: Groups,
-        source: CommandSource,
+        slot: Replies,
+        position: int,
         slots: Slots,
         pattern: bytes,
         take: Callable[[list[bytes]], bool],
         end: Callable[[str | None], None],
     ) -> None:
-        super().__init__(front_end, source)
+        super().__init__(front_end, slot, position)
         self._slots = slots
         self._options = [b"MATCH", pattern]
         self._take = take

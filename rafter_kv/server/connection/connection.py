@@ -277,8 +277,8 @@ class RespConnection(ClientConnection):
     def may_chain(self) -> bool:
         return self.tracking is None and not self._clients.pause.is_on
 
-    def answer_held(self, results: list[Result]) -> None:
-        self._dispatcher.answer_held(self, results)
+    def answer_held(self, results: list[Result], times: list[int]) -> None:
+        self._dispatcher.answer_held(self, results, times)
 
     def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
         forbidden = recheck(self, command)
@@ -298,6 +298,7 @@ class RespConnection(ClientConnection):
         else:
             show_commands(self, slot, monotonic())
             if self.state.stage is Stage.CLOSED:
+                self.front_end.clients.statistics.count_unsent(slot, monotonic())
                 free_replies(slot, self.front_end.slices)
         self._meter.note_change(self, slot.request_bytes + slot.held_bytes)
         self._dispatcher.advance()

@@ -166,7 +166,9 @@ class CommandDispatcher:
                 return
             commands, request_bytes = commands[count:], 0
 
-    def answer_held(self, connection: ClientConnection, results: list[Result]) -> None:
+    def answer_held(
+        self, connection: ClientConnection, results: list[Result], times: list[int]
+    ) -> None:
         """Give the first held commands a slot with these results."""
         count, sampler = len(results), self._statistics.command_sampler
         commands, self.held = self.held[:count], self.held[count:]
@@ -174,7 +176,7 @@ class CommandDispatcher:
         for position, command in enumerate(commands):
             sample_command(sampler, connection, command, commands)
             slot.note(position, command[0])
-            slot.replies[position] = results[position]
+            slot.replies[position], slot.times[position] = results[position], times[position]
         self._replies.end_slot(slot, count, count)
 
     def reopens(self, connection: ClientConnection, slot: ReplySlot) -> bool:

@@ -25,6 +25,7 @@ from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.effects import MESSAGES
+from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND, ticks_of
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CROSS_SLOT, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.server.commands.local_command import find_subcommand
@@ -54,6 +55,10 @@ if TYPE_CHECKING:
 _MONITOR: Final = "-ERR MONITOR isn't allowed for DENY BLOCKING client"
 _MOVES: Final = frozenset(name for name in names_with(Trait.LIST_MOVE) if COMMANDS[name].blocking)
 """Blocking commands that return one value: without any, that is the null of a value."""
+_FAST: Final = frozenset(name for name, spec in COMMANDS.items() if "fast" in spec.flags)
+_SHORT_TICKS: Final = 20 * TICKS_PER_MICROSECOND
+_TIMED_EVERY: Final = 16
+"""In a pipeline of one short server command, such as PING, one measurement stands for so many."""
 _MEMORY_USAGE: Final = b"MEMORY|USAGE"
 """It must not be logged. Unless the transaction is interactive anyway, it is executed afterward."""
 
@@ -69,7 +74,14 @@ def run_handler(
     handler = spec.handler
     assert handler is not None, "the caller has looked"
     connection.current_slot, connection.current_position = slot, position
-    result = handler(connection, command)
+    ticks = slot.times[position - 1] if position % _TIMED_EVERY and slot.commands is None else 0
+    if 0 < ticks < _SHORT_TICKS and spec.name in _FAST:
+        result = handler(connection, command)
+    else:
+        began_seconds = monotonic()
+        result = handler(connection, command)
+        ticks = ticks_of(monotonic() - began_seconds)
+    slot.times[position] += ticks
     connection.current_slot = None
     return result
 
@@ -346,6 +358,7 @@ class _Execution(ReplySlot):
         connection, results, now_seconds = self._client, self.replies, monotonic()
         if connection.front_end.clients.statistics.count(self, now_seconds):
             show_commands(connection, self, now_seconds)
+        self._slot.times[self._position] += self.total_ticks()
         reply: Result = results
         if self._own or not self._is_flat:
             protocols = self._protocols or [self.protocol] * len(results)

@@ -46,8 +46,8 @@ def submit_search(
 class _Round(Groups):
     """The groups of the present slot table. If that changes, they all answer MOVED."""
 
-    def __init__(self, connection: ClientConnection, fiber: Fiber) -> None:
-        self._connection, self._fiber = connection, fiber
+    def __init__(self, connection: ClientConnection, fiber: Fiber, step: Step) -> None:
+        self._connection, self._fiber, self._step = connection, fiber, step
         self._table = connection.groups.table
         super().__init__(len(self._table.groups), False, connection.front_end.feature_level)
         self.may_approximate = not connection.front_end.limits.exact_vector_search
@@ -65,6 +65,7 @@ class _Round(Groups):
                 deliver((answers,), (at,), (None,))
         while answers.waiting:
             fiber.wait()
+        self._step.charge(sum(answers.times))
         return [MOVED] if MOVED in answers.replies else answers.replies
 
 
@@ -85,12 +86,14 @@ class _Search:
             self._step.command,
             self._step.slot.protocol,
         )
-        groups = _Round(connection, fiber)
+        groups = _Round(connection, fiber, self._step)
+        fiber.lap()
         try:
             work = searching(groups, command, grants_of(connection.user, command), protocol)
             result = fiber.finish(work)
         except CommandError as error:
             result = error.line
+        self._step.charge(fiber.lap())
         # Leave the fiber first, since the connection goes on with its next commands.
         connection.front_end.slices.call_soon(partial(self._ended, result))
 
@@ -98,6 +101,7 @@ class _Search:
         connection, step = self._connection, self._step
         connection.front_end.clients.searches_locked_total += 1
         answers = Answers(connection, 1, self._unlocked)
+        answers.charge_to(step.slot, step.position)
         transaction = Transaction(connection, [Step(step.database, step.command, answers, 0)])
         transaction.user = connection.user.packed_rules
         connection.front_end.coordinator.submit(transaction)

@@ -16,6 +16,7 @@ from rafter_core.features import SCRIPT_MONITOR_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.data.script_requests import REPORTS_CALLS
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, split_database
 from rafter_kv.results import PagedArray, Result
@@ -46,41 +47,58 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
     """Report a slot's commands, once, to the observers whose threshold they exceed."""
     requests, slot.requests = slot.requests, []
     watch = connection.front_end.clients.watch
-    microseconds = int((now_seconds - slot.began_seconds) * 1_000_000)
-    if not requests or microseconds < watch.statistics.watched_microseconds:
+    microseconds = -1 if slot.has_blocked else int((now_seconds - slot.began_seconds) * 1_000_000)
+    if not requests:
         return
-    if watch.statistics.watched_microseconds == ALWAYS:
+    if watch.statistics.watched_microseconds == ALWAYS and not slot.has_blocked:
         watch.show(_lines(connection, slot, requests))
     settings = watch.settings
-    is_slow = 0 <= settings.slow_microseconds <= microseconds
-    is_late = 0 < settings.latency_milliseconds * 1000 <= microseconds
-    if not (is_slow or is_late):
-        return
-    seen = {b""}
-    # They arrived together and have the same latency, so report one of each kind.
-    for name, request in zip(slot.commands or [slot.command or b""], requests, strict=False):
-        if name in seen:
-            continue
-        seen.add(name)
-        # Under overload every command is slow, so data commands must be cheap here.
-        data_spec = DATA_COMMANDS.get(name)
-        spec = find(COMMANDS, name) if data_spec is None else data_spec
-        flags = () if spec is None else spec.flags
-        if is_slow and "skip_slowlog" not in flags:
-            is_data = data_spec is not None  # which has no secrets
-            arguments = split_database(request)[1] if is_data else without_secrets(request)
-            watch.slow_log.add(arguments, microseconds, connection.peer_address, connection.name)
-        if is_late:
-            event = FAST_COMMAND if "fast" in flags else COMMAND
+    if 0 < settings.latency_milliseconds * 1000 <= microseconds:
+        for name in _first_positions(slot):
+            event = FAST_COMMAND if _has_flag(name, "fast") else COMMAND
             watch.latencies.add(event, microseconds // 1000)
+    slow_ticks = settings.slow_microseconds * TICKS_PER_MICROSECOND
+    if not watch.statistics.has_times():
+        if 0 <= settings.slow_microseconds <= microseconds:
+            for name, position in _first_positions(slot).items():
+                _log_slow(connection, name, requests[position], microseconds)
+    elif 0 <= slow_ticks <= slot.total_ticks():
+        for position, name in enumerate(slot.names()):
+            ticks = slot.times[position]
+            if name and ticks >= slow_ticks:
+                _log_slow(connection, name, requests[position], ticks // TICKS_PER_MICROSECOND)
+
+
+def _first_positions(slot: ReplySlot) -> dict[bytes, int]:
+    """Return where each name first occurs. All commands of a slot have the same latency."""
+    positions: dict[bytes, int] = {}
+    for position, name in enumerate(slot.commands or [slot.command or b""]):
+        if name and name not in positions:
+            positions[name] = position
+    return positions
+
+
+def _has_flag(name: bytes, flag: str) -> bool:
+    spec = DATA_COMMANDS.get(name) or find(COMMANDS, name)
+    return spec is not None and flag in spec.flags
+
+
+def _log_slow(
+    connection: ClientConnection, name: bytes, request: list[bytes], microseconds: int
+) -> None:
+    if not _has_flag(name, "skip_slowlog"):
+        is_data = name in DATA_COMMANDS  # which has no secrets
+        arguments = split_database(request)[1] if is_data else without_secrets(request)
+        slow_log = connection.front_end.clients.watch.slow_log
+        slow_log.add(arguments, microseconds, connection.peer_address, connection.name)
 
 
 def show_waiting(connection: ClientConnection, slot: ReplySlot) -> None:
-    """Report a command to monitors when it blocks. Its duration is not recorded."""
-    requests, slot.requests = slot.requests, []
+    """Report a command to monitors when it blocks. Its latency is not recorded."""
+    slot.requests, slot.has_blocked = slot.requests[:1], True  # the others have not run yet
     watch = connection.front_end.clients.watch
-    if requests and watch.is_monitored:
-        watch.show(_lines(connection, slot, requests[:1]))  # the others have not run yet
+    if slot.requests and watch.is_monitored:
+        watch.show(_lines(connection, slot, slot.requests))
 
 
 def shows_scripts(connection: ClientConnection) -> bool:
@@ -99,6 +117,7 @@ def watch_scripts(connection: ClientConnection, transaction: Transaction, slot: 
     take = partial(_take_calls, slot, scripts[0].slot, positions)
     reports = Answers(connection, positions[-1] + 1, take)
     reports.waiting = len(scripts)
+    reports.times = slot.times
     for step in scripts:
         step.slot = reports
     transaction.user = REPORTS_CALLS + transaction.user

@@ -123,6 +123,7 @@ def track_transaction(
     positions = [(step.position, is_cached) for step, is_cached in scripts]
     reports = Answers(connection, last + 1, partial(_take_reports, connection, slot, positions))
     reports.waiting = len(scripts)
+    reports.times = slot.times
     for step, _ in scripts:
         step.slot = reports
     transaction.user = REPORTS_READS + transaction.user

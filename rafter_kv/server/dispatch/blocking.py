@@ -290,15 +290,22 @@ class BlockedCommand(KeyWaiter):
             groups.submit(group, command.copy(), is_write, attempt, position)
             position += 1
 
-    def take_chain(self, followers: list[list[bytes]], results: list[Result]) -> None:
+    def charge(self, ticks: int) -> None:
+        """Add the execution time of a try."""
+        self._slot.times[self._position] += ticks
+
+    def take_chain(
+        self, followers: list[list[bytes]], results: list[Result], times: list[int]
+    ) -> None:
         """Handle the results of the first try. Commands that were not executed stay held."""
+        self.charge(times[0])
         first = results[0]
         done = [] if must_block(self._command, first) else self._executed(followers, results[1:])
         if self._is_ended:
             for at in range(len(done) - 1, -1, -1):
                 self._put_back(followers[at], done[at])
         elif done:
-            self._slot.connection.answer_held(done)
+            self._slot.connection.answer_held(done, times[1:])
         self.take_result(first)
 
     def _executed(self, followers: list[list[bytes]], results: list[Result]) -> list[Result]:
@@ -492,6 +499,7 @@ class _Attempt(Replies):
 
     def complete(self) -> None:
         if self._blocked is not None:
+            self._blocked.charge(self.times[0])
             self._blocked.take_result(self.replies[0])
 
 
@@ -522,9 +530,9 @@ class _Chain(Replies):
         if not blocked.is_write:
             # A read that has failed is repeated on its own, and so are those behind it.
             count = next((at for at, each in enumerate(results) if is_error(each)), len(results))
-            blocked.take_chain(self._followers, results[: max(1, count)])
+            blocked.take_chain(self._followers, results[: max(1, count)], self.times)
         elif head == OK or status_of(head) is Status.UNKNOWN:
-            blocked.take_chain(self._followers, results[1:])
+            blocked.take_chain(self._followers, results[1:], self.times[1:])
         else:  # nothing was executed, perhaps because of one command that is refused
             blocked.take_result(head if _is_transient(head) else SKIPPED)
 

@@ -29,10 +29,8 @@ class _ClientScan(Rounds):
     """One SCAN command of a client."""
 
     def __init__(self, front_end: Groups, call: ScanCall, slot: ReplySlot, position: int) -> None:
-        super().__init__(front_end, slot.connection)
+        super().__init__(front_end, slot, position)
         self._call = call
-        self._slot = slot
-        self._position = position
 
     def _plan(self) -> Round:
         return self._call.next_round(self._front_end.table)
@@ -109,8 +107,10 @@ class KeysWalk:
         group = next(self._groups, None)
         if group is not None and self._error is None:
             self._in_flight += 1
-            slots, source = slots_of_groups(self._table, [group]), self._slot.connection
-            SlotWalk(self._front_end, source, slots, self._pattern, self._take, self._walked).ask()
+            slots, slot, at = slots_of_groups(self._table, [group]), self._slot, self._position
+            SlotWalk(
+                self._front_end, slot, at, slots, self._pattern, self._take, self._walked
+            ).ask()
 
     def _take(self, keys: list[bytes]) -> bool:
         self._count += len(keys)

@@ -281,6 +281,7 @@ class LargeGather(Gather):
 
     def _deliver(self, array: PagedArray) -> Work:
         stored = yield from array.stored()
+        self._parent.times[self._position] += sum(self.times)
         deliver((self._parent,), (self._position,), (stored,))
 
 

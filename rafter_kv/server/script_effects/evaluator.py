@@ -115,6 +115,8 @@ class Evaluator(ScriptData):
         self._searches: SearchBudget | None = None
         self.position = 0
         """Which command of its batch `rewrite` is evaluating."""
+        self.times: list[int] = []
+        """The execution time of each command in the last `rewrite`."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
         self.on_keys: Callable[[list[bytes] | None], None] | None = None
@@ -139,6 +141,8 @@ class Evaluator(ScriptData):
         self._searches = None
         if commands and commands[0][0] == TOGETHER:
             self._searches = SearchBudget(overlay.fiber, self._environment.now_seconds)
+        self.times = [0] * len(commands)
+        overlay.fiber.lap()
         for at in logged:
             if at < skipped_end:
                 continue
@@ -166,6 +170,7 @@ class Evaluator(ScriptData):
             savepoint = overlay.savepoint() if is_replaced else 0
             try:
                 result = overlay.whole(self.execute(database, command))
+                self.times[at] = overlay.fiber.lap()
                 self.reply_bytes += item_bytes(result)
                 if name in MAY_REPLY_MUCH:
                     self._check_replies()

@@ -12,6 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 from rafter_kv.costs import keeping_result
+from rafter_kv.data.machine.stopwatch import ticks_of
 
 PAUSE_COST: Final = 8 * STEPS_PER_TURN
 """A fiber lets the event loop run after this much work: a few milliseconds."""
@@ -58,6 +59,7 @@ class Fiber:
         "_host",
         "_is_cancelled",
         "_is_waiting",
+        "_lap_seconds",
         "_pause_seconds",
         "_slices",
         "cost",
@@ -75,6 +77,7 @@ class Fiber:
         """The work since the last suspension."""
         self._checked_cost = 0
         self._pause_seconds = 0.0
+        self._lap_seconds = 0.0  # when the lap began, postponed by its suspensions
         self._is_waiting = False
         self._is_cancelled = False
         self.is_done = False
@@ -139,6 +142,11 @@ class Fiber:
 
     # Called from within the fiber -------------------------------------------------------------
 
+    def lap(self) -> int:
+        """Return for how many ticks it has run since the last call. The first call only starts."""
+        since_seconds, self._lap_seconds = self._lap_seconds, self._slices.now_seconds()
+        return ticks_of(self._lap_seconds - since_seconds)
+
     def wait(self) -> None:
         """Suspend until `wake`."""
         self._is_waiting = True
@@ -158,12 +166,14 @@ class Fiber:
     def _suspend(self) -> None:
         self.cost = self._checked_cost = 0
         if not self._is_cancelled:
+            began_seconds = self._slices.now_seconds()
             if self._host is None:
                 self._greenlet.parent.switch()
             else:
                 self._host._is_waiting = self._is_waiting
                 self._host.pause()
                 self._is_waiting = False
+            self._lap_seconds += self._slices.now_seconds() - began_seconds
         if self._is_cancelled:
             raise Cancelled
 

@@ -161,12 +161,17 @@ class Coordinator:
             return
         commands = [for_leader(step, transaction.user, front_end.feature_level) for step in steps]
         if chosen.has_scripts and _is_one_command(transaction):
-            result = StepResults(transaction.source, group, 1, partial(self._tried, transaction))
+            times = [0]
+            take = partial(self._tried, transaction, times)
+            result = StepResults(transaction.source, group, 1, take)
+            result.times = times
             front_end.submit(group, commands[0], chosen.is_write, result, 0)
         elif self._fits_batch(transaction, len(steps)):
             watched = transaction.watched_by_group(front_end.group_by_slot).get(group, [])
             then = partial(self._sent, transaction)
-            results = UnitResults(transaction.source, len(steps), not chosen.is_plain, then)
+            results = UnitResults(
+                transaction.source, len(steps), not chosen.is_plain, then, transaction.charge
+            )
             commands.insert(0, [TOGETHER, *watched])
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
 
@@ -180,7 +185,10 @@ class Coordinator:
             transaction.finish(RequestOutcome(Status.REFUSED, line))
         return count <= count_max
 
-    def _tried(self, transaction: Transaction, _group: int, results: list[Result]) -> None:
+    def _tried(
+        self, transaction: Transaction, times: list[int], _group: int, results: list[Result]
+    ) -> None:
+        transaction.charge(times)
         self._sent(transaction, DONE, results)
 
     def _sent(
@@ -205,7 +213,7 @@ class Coordinator:
         elif len(parts) == 1 and not is_pipeline(transaction):
             ((group, part),) = parts.items()
             then = partial(self._part_sent, division, part)
-            results = UnitResults(transaction.source, len(part.commands), True, then)
+            results = UnitResults(transaction.source, len(part.commands), True, then, part.charge)
             commands = [[TOGETHER, *part.watched], *part.commands]
             front_end.submit_together(group, commands, chosen.is_write, results, 0)
         elif chosen.method is Method.VERSIONED_READ:

@@ -37,6 +37,7 @@ from rafter_kv.server.dispatch.splitter import (
     splitting,
 )
 from rafter_kv.server.front_end.in_flight.reply_slot import Combine
+from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.script_effects.evaluator import slots_of
 from rafter_kv.server.script_effects.overlay import Overlay, size_of
 from rafter_kv.server.transactions.commit import Commands
@@ -70,6 +71,7 @@ class Dispatcher:
         self._names_events = participants.front_end.feature_level >= EVENTS_LEVEL
         self._queued: dict[int, Commands] = {}
         self._takers: dict[int, list[Take]] = {}
+        self._payers: dict[int, list[Step | None]] = {}
         self._queued_bytes: dict[int, int] = {}
         self._total_bytes = 0
         self._awaited: dict[int, None] = {}
@@ -125,6 +127,7 @@ class Dispatcher:
             raise ScriptStopped(TOO_LARGE)
         self._queued.setdefault(group, []).append(with_database(database, command))
         self._takers.setdefault(group, []).append(take)
+        self._payers.setdefault(group, []).append(self._participants.payer)
         self._queued_bytes[group] = self._queued_bytes.get(group, 0) + size_bytes
         self._total_bytes += size_bytes
         if self._total_bytes > _ROUND_BYTES:
@@ -136,7 +139,8 @@ class Dispatcher:
         if groups:
             self._awaited.clear()
             queued = {group: self._queued.pop(group) for group in groups}
-            for group, results in self._participants.run(queued).items():
+            payers = {group: self._payers.pop(group) for group in groups}
+            for group, results in self._participants.run(queued, payers).items():
                 self._total_bytes -= self._queued_bytes.pop(group)
                 for take, result in zip(self._takers.pop(group), results, strict=True):
                     take(result)

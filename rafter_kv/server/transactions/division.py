@@ -27,6 +27,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     Gather,
     Replies,
     ReplySlot,
+    charge_each,
 )
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.transactions.outcomes import DONE
@@ -80,6 +81,14 @@ class GroupPart:
         self._slots += other._slots
         self._positions += other._positions
 
+    def charge(self, times: list[int]) -> None:
+        """Add to the execution time of each command."""
+        charge_each(self._slots, self._positions, times)
+
+    def charge_by_length(self, ticks: int, words: int) -> None:
+        """Estimate the times, given that so many words of similar commands took `ticks`."""
+        self.charge([ticks * len(command) // words for command in self.commands])
+
     def deliver(self, results: list[Result]) -> None:
         """Deliver each command's result to its position. Called once, after execution."""
         if self._slices is not None and len(results) > STEPS_AT_ONCE_MAX:
@@ -110,6 +119,7 @@ class _Results(ReplySlot):
 
     def complete(self) -> None:
         transaction = self._transaction
+        transaction.charge(self.times)
         if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
             self._slices.begin_soon(transaction.finishing(DONE, self.replies))
         else:

@@ -19,6 +19,8 @@ class MemberReport(NamedTuple):
     renewals: int
     line: str
     results: list[Any] | None
+    times: list[int] | None = None
+    """From level 7: the execution time of each step."""
 
 
 class Executed(NamedTuple):
@@ -41,7 +43,8 @@ def encode_report(report: Report) -> list[Any]:
         return [None] if report is Declined.LARGE_RESULTS else []
     if isinstance(report, RequestOutcome):
         return [report.status.name, report.line]
-    return [report.workspaces, report.steps, [[*(each or ())] for each in report.members]]
+    rows = [[] if each is None else [*each][: 4 if each.times else 3] for each in report.members]
+    return [report.workspaces, report.steps, rows]
 
 
 def decode_report(result: list[Any]) -> Report:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
+from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, EXECUTION_TIMES_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data.commands.scripts import SOURCE
@@ -391,6 +391,8 @@ class _InteractiveCommit:
                 member.outcome = (
                     RequestOutcome(Status.REFUSED, row.line) if row.results is None else DONE
                 )
+                if row.times:
+                    member.transaction.charge(row.times)
                 if row.renewals:
                     self._renew_deadline(member)
 
@@ -403,12 +405,17 @@ class _InteractiveCommit:
             self.report = Declined.LARGE_RESULTS
         else:
             rows = [
-                MemberReport(each.renewals, each.outcome.line, each.results)
+                MemberReport(each.renewals, each.outcome.line, each.results, self._times_of(each))
                 if each in members
                 else None
                 for each in self._received
             ]
             self.report = Executed(participants.hand_over(), self._runner.steps, rows)
+
+    def _times_of(self, member: Member) -> list[int] | None:
+        if self._front_end.feature_level < EXECUTION_TIMES_LEVEL:
+            return None
+        return [step.slot.times[step.position] for step in member.transaction.steps]
 
 
 def _earliest(members: list[Member]) -> float:

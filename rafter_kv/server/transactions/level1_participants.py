@@ -20,6 +20,7 @@ from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.data.values.collection import Value
 from rafter_kv.results import OK, Arguments, Result
+from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -95,7 +96,11 @@ class Level1Participants(Participants):
         """Return False: the coordinator group refuses the commit instead."""
         return False
 
-    def run(self, commands: Mapping[int, Commands]) -> dict[int, list[Result]]:
+    def run(
+        self,
+        commands: Mapping[int, Commands],
+        payers: Mapping[int, list[Step | None]] | None = None,  # noqa: ARG002 - none is timed
+    ) -> dict[int, list[Result]]:
         results: dict[int, list[Result]] = {}
         for group, of_group in commands.items():
             for marked in self._after.pop(group, ()):

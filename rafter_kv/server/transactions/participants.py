@@ -22,6 +22,7 @@ from rafter_kv.data.script_requests import (
 )
 from rafter_kv.data.state.transactions import with_hold_seconds
 from rafter_kv.results import CHANGED, Result
+from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import size_of
 from rafter_kv.server.script_effects.script_run import LocalWorkspaces
@@ -129,6 +130,8 @@ class Participants:
         self.is_killed = False
         self.moved_bytes = 0
         """The size of the commands and strings of its calls. Renewals wait behind them."""
+        self.payer: Step | None = None
+        """The step that is being executed: see `work_for`."""
         self.needs_outcome = False
         """Whether the decision is awaited beyond the usual timeout: see `Replies`."""
 
@@ -136,6 +139,13 @@ class Participants:
     def count(self) -> int:
         """The number of open workspaces."""
         return len(self._open)
+
+    def work_for(self, step: Step | None) -> None:
+        """Charge the fiber's time so far to `payer`, and what follows to this step."""
+        ticks = self.fiber.lap()
+        if self.payer is not None:
+            self.payer.charge(ticks)
+        self.payer = step
 
     def lock(self, *, in_order: bool) -> None:
         """Lock the known keys: at once if they are free, or group by group, waiting for each.
@@ -183,8 +193,15 @@ class Participants:
             self._lock([group], may_wait=False)
         return self._open[group].is_full
 
-    def run(self, commands: Mapping[int, Commands]) -> dict[int, list[Result]]:
-        """Run commands, with their database prefixes, in several groups at the same time."""
+    def run(
+        self,
+        commands: Mapping[int, Commands],
+        payers: Mapping[int, list[Step | None]] | None = None,
+    ) -> dict[int, list[Result]]:
+        """Run commands, with their database prefixes, in several groups at the same time.
+
+        The execution time of each is charged to its step in `payers`, by default to `payer`.
+        """
         for group, of_group in commands.items():
             self.locks.add(group, keys_of(of_group))
             if group not in self.local:
@@ -195,6 +212,7 @@ class Participants:
         if new:
             self._lock(new, may_wait=False)
         age_ms = max(0, self._lanes.now_ms() - self._locked_ms)
+        self.work_for(self.payer)
         answers: list[Answer] = []
         for group, of_group in commands.items():
             participant = self._open[group]
@@ -206,7 +224,12 @@ class Participants:
             answers.append(self.lane.call(group, [header, *of_group]))
             participant.last = answers[-1]
         self._wait(answers)
+        self.fiber.lap()  # a leader in this shard has run within the call, and reports that time
         for answer in answers:
+            for at in range(1, len(answer.times)):
+                payer = self.payer if payers is None else payers[answer.group][at - 1]
+                if payer is not None:
+                    payer.charge(answer.times[at])
             _check_call(answer.outcome)
         results: dict[int, list[Result]] = {}
         for group, answer in zip(commands, answers, strict=True):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import Result, in_parts
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
+from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.searches import LockedSearch
 from rafter_kv.server.transactions.contention import Member
@@ -27,7 +28,9 @@ def conclude(
 
     def run(fiber: Fiber, at: int) -> None:
         step = member.transaction.steps[at]
-        result = searches[at].conclude(fiber, partial(_ask, front_end, table, fiber, step.database))
+        fiber.lap()
+        result = searches[at].conclude(fiber, partial(_ask, front_end, table, fiber, step))
+        step.charge(fiber.lap())
         if not step.slot.reads_values():
             result = fiber.finish(in_parts(result))
         assert member.results is not None, "the transaction has committed"
@@ -42,16 +45,17 @@ def conclude(
 
 
 def _ask(
-    front_end: FrontEnd, table: SlotTable, fiber: Fiber, database: int, requests: list[list[bytes]]
+    front_end: FrontEnd, table: SlotTable, fiber: Fiber, step: Step, requests: list[list[bytes]]
 ) -> list[Result]:
     """Ask the groups of the commit's table. They keep what they took, even if slots have moved."""
     asked = {group: each for group, each in zip(table.groups, requests, strict=True) if each}
     while asked.keys() <= {*front_end.groups}:
         answers = Answers(CommandSource(False), len(asked), lambda _: fiber.wake())
         for at, (group, request) in enumerate(asked.items()):
-            front_end.submit(group, with_database(database, request), False, answers, at)
+            front_end.submit(group, with_database(step.database, request), False, answers, at)
         while answers.waiting:
             fiber.wait()
+        step.charge(sum(answers.times))
         if MOVED not in answers.replies:
             return [*map(dict(zip(asked, answers.replies, strict=True)).get, table.groups)]
     return [MOVED]

@@ -30,6 +30,8 @@ class Page:
         self.commands: list[list[bytes]] = []
         self.results: list[Result] = []
         """One for each of `commands`."""
+        self.times: list[int] = []
+        """The execution times of the first round, which begins with `reads`."""
         self.strings: list[bytes] = []
         """The keys that are read by one MGET."""
         self.values: list[Result] = []
@@ -48,6 +50,10 @@ class Page:
         if self.strings:
             commands.append(with_database(self.database, [b"MGET", *self.strings]))
         return commands
+
+    def ticks_per_string(self) -> int:
+        """Return the share of each of `strings` in the execution time of their MGET."""
+        return self.times[1 + len(self.commands)] // len(self.strings)
 
     def checks(self, version: bytes, lists_changes: bool) -> list[list[bytes]]:
         """Return the commands that ask whether `keys` have changed since a version, or which."""

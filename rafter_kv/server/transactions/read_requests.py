@@ -91,6 +91,7 @@ class MgetRequest(ReadRequest):
     def answer(self) -> None:
         positions = self.positions
         values: list[Result] = [page.values[positions[at]] for at, page in enumerate(self.pages)]
+        self.transaction.steps[0].charge(sum(page.ticks_per_string() for page in self.pages))
         self.transaction.finish(DONE, [values])
 
     def _add_pieces(self, pages: Pages) -> None:
@@ -120,6 +121,8 @@ class SingleKeysRequest(ReadRequest):
     def answer(self) -> None:
         positions = self.positions
         results = [page.results[positions[at]] for at, page in enumerate(self.pages)]
+        for at, step in enumerate(self.transaction.steps):
+            step.charge(self.pages[at].times[1 + positions[at]])
         self.transaction.finish(DONE, results)
 
     def _add_pieces(self, pages: Pages) -> None:
@@ -165,10 +168,13 @@ class DividedRequest(ReadRequest):
     def answer(self) -> None:
         parts = self.division.parts
         results: dict[int, list[Result]] = {group: [] for group in parts}
+        times: dict[int, list[int]] = {group: [] for group in parts}
         for at, page in enumerate(self.pages):
             begin = self.positions[at]
             results[page.group] += page.results[begin : begin + len(self._commands[at])]
+            times[page.group] += page.times[1 + begin : 1 + begin + len(self._commands[at])]
         for group, part in parts.items():
+            part.charge(times[group])
             part.deliver(results[group])
         self.division.succeed()
 

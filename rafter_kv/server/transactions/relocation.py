@@ -101,7 +101,7 @@ def pack_round(members: list[Member], deadlines: Deadlines) -> bytes:
 
 def unpack_round(data: bytes, deadlines: Deadlines) -> Round | None:
     """Return a round without clients from the argument of EXECUTE; None if that is malformed."""
-    round_, nowhere = Round(True), Replies(CommandSource(False), 0)
+    round_, nobody = Round(True), CommandSource(False)
     try:
         packed = _decode(data)
     except msgspec.DecodeError:
@@ -113,8 +113,9 @@ def unpack_round(data: bytes, deadlines: Deadlines) -> Round | None:
                 return None
         if not all(0 <= database < DATABASES for database, _, _ in watched):
             return None
-        steps = [Step(database, command, nowhere, 0) for database, command in commands]
-        transaction = Transaction(nowhere.connection, steps)
+        slot = Replies(nobody, len(commands))  # only for the execution times
+        steps = [Step(each[0], each[1], slot, at) for at, each in enumerate(commands)]
+        transaction = Transaction(nobody, steps)
         transaction.user, transaction.is_atomic = user, is_atomic
         transaction.watched = {(database, key): token for database, key, token in watched}
         transaction.deadline_seconds = deadlines.now_seconds() + seconds

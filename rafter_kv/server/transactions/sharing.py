@@ -142,4 +142,5 @@ class _SharedMset(Replies):
 
     def complete(self) -> None:
         for part in self.parts:
+            part.charge_by_length(self.times[0], len(self.command))
             part.deliver(self.replies * len(part.commands))

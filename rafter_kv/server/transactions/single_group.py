@@ -23,25 +23,34 @@ Then: TypeAlias = Callable[[RequestOutcome, list[Result] | None], None]
 class UnitResults(Replies):
     """The results of a header, and of the `count` commands that share its outcome."""
 
-    __slots__ = ("_replans", "_then")
+    __slots__ = ("_charge", "_replans", "_then")
 
-    def __init__(self, source: CommandSource, count: int, replans: bool, then: Then) -> None:
+    def __init__(
+        self,
+        source: CommandSource,
+        count: int,
+        replans: bool,
+        then: Then,
+        charge: Callable[[list[int]], None],
+    ) -> None:
         super().__init__(source, 1 + count)
         self._replans = replans
         self._then = then
+        self._charge = charge
 
     def replans(self) -> bool:
         return self._replans
 
     def complete(self) -> None:
         outcome = outcome_of(self.replies[0])
+        self._charge(self.times[1:])
         self._then(outcome, self.replies[1:] if outcome is DONE else None)
 
 
 def as_block(transaction: Transaction) -> list[Step]:
     """Return a small MULTI as steps that can stand in a pipeline: see `TRANSACTION`."""
     count = len(transaction.steps)
-    results = UnitResults(transaction.source, count, False, transaction.finish)
+    results = UnitResults(transaction.source, count, False, transaction.finish, transaction.charge)
     steps = [Step(0, [TRANSACTION, b"%d" % count], results, 0)]
     for step in transaction.steps:
         steps.append(Step(step.database, step.command, results, len(steps)))

@@ -162,7 +162,11 @@ class StaticCommit:
         if all(part.is_foreseen for part in parts.values()):
             # The locks hide the old values until the participants have finished.
             self._commit.finish({}, is_awaited=False)
+            measured = self._parts[answers[0].group]
+            words = sum([len(each) for each in measured.commands]) if measured.is_foreseen else 0
             for part in parts.values():
+                if words:
+                    part.charge_by_length(sum(answers[0].times), words)
                 part.deliver([OK] * len(part.commands))
             self._leave(DONE)
         else:
@@ -181,6 +185,7 @@ class StaticCommit:
     def _deliver(self, answer: Answer) -> None:
         part, results = self._parts[answer.group], answer.replies
         count, is_told = len(part.commands), answer.outcome.status is Status.DONE
+        part.charge(answer.times[len(results) - count :])
         part.deliver(results[len(results) - count :] if is_told else [REPLY_LOST] * count)
 
     def _leave(self, outcome: RequestOutcome) -> None:

@@ -87,6 +87,7 @@ class StepRunner:
                     if _lack_memory(data, block):
                         results[at : at + 1 + len(block)] = [_NO_MEMORY] * (1 + len(block))
                 elif results[at] is None:
+                    data.participants.work_for(step)
                     self._run_step(data, transaction, at, results)
             data.dispatcher.flush()
         except ScriptStopped as stop:
@@ -96,6 +97,8 @@ class StepRunner:
                 # Each costs another attempt, for which the others would wait again.
                 member.outcome = RequestOutcome(Status.REFUSED, OBSTRUCTING)
             raise
+        finally:
+            data.participants.work_for(None)
         member.results = results
 
     def _have_given_way(self, steps: list[Step]) -> int:

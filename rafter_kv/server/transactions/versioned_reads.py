@@ -232,6 +232,8 @@ class VersionedReads:
             commands += page.checks(version, round_.is_shared)
         request, submit = round_.requests[0], self._groups.submit
         answers = Answers(round_.source, len(commands), partial(self._answered, round_, page))
+        if round_.is_first:
+            page.times = answers.times
         for position, command in enumerate(commands):
             submit(page.group, command, False, answers, position)
         is_repeated = request.attempts > 1 and not round_.is_shared

@@ -122,7 +122,7 @@ class KvService(KvQueue):
     def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied; long results page by page."""
         for at, request in enumerate(requests):
-            long_answers.limit_results(request, outcomes[at].results, 0)
+            long_answers.take_outcome(request, outcomes[at])
         has_many = any(len(each.batch.commands) > BATCH_COMMANDS_MAX for each in requests)
         if not (long_answers.take_long_results(self.machine) or has_many):
             super().answer_writes(requests, outcomes)

@@ -48,6 +48,7 @@ class LeaderReads:
         service.count_keys()
         results = self.barrier.try_read(request)
         if results:
+            request.times = self._machine.read_times
             long_answers.limit_results(request, results, 0)
             service.answer(request, ReplyStatus.DONE, results)
         return bool(results)

@@ -167,6 +167,7 @@ class ScriptService(ScriptHooks):
             self._evaluating = request, evaluator
             timed = with_group_times(batch, evaluator.ahead_ms) if evaluator.ahead_ms else batch
             tried = evaluator.rewrite(timed.commands, measured_positions(batch))
+            request.add_times(0, evaluator.times)
             claims.reserve(request, evaluator.overlay.grown_bytes + evaluator.reply_bytes)
             if isinstance(request.step, Unit) and (error := refusal_of(tried[0])):
                 refuse(request, error)
@@ -204,6 +205,7 @@ class ScriptService(ScriptHooks):
                     self._evaluating = request, evaluator
                     self._service.admission.claims.reserve(request, 0)
                     request.replace(_evaluated(evaluator, batch, is_late))
+                    request.add_times(0, evaluator.times)
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
             self._service.admission.claims.reserve(

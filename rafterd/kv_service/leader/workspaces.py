@@ -282,7 +282,11 @@ class Workspaces(LocalWorkspaces):
         try:
             if is_locked_late and not self._await_unexpired(workspace, workspace.keys):
                 raise CommandError(HELD)
-            results += [self._execute(workspace, evaluator, each) for each in commands[1:]]
+            request.times = times = [0]
+            fiber.lap()
+            for command in commands[1:]:
+                results.append(self._execute(workspace, evaluator, command))
+                times.append(fiber.lap())
             results[0] = [*CallReport(workspace.token, int(evaluator.overlay.written_bytes > 0))]
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)

@@ -13,6 +13,7 @@ from rafter_kv.data.machine.steps import keys_of
 from rafter_kv.data.state.transactions import Hold
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.results import Arguments
+from rafter_kv.server.front_end.in_flight.reply_slot import charge_each
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.deferred_reads import BATCH_REPLY_BYTES
 from rafterd.kv_service.leader.kv_group import KvService
@@ -51,6 +52,7 @@ class _LocalRead:
         self.term = reply.term
         self.until_seconds = until_seconds
         self.results: list[Any] = []
+        self.times: list[int] = []
         self.size_bytes = 0
 
     def commit(self, replica: Replica) -> None:
@@ -133,6 +135,7 @@ class FollowerReads:
                 route.forward_until_seconds = self._now_seconds() + pause_seconds
                 end(outbound, [])
             elif len(read.results) == len(outbound.slots):
+                charge_each(outbound.slots, outbound.positions, read.times)
                 end(outbound, read.results)
             else:
                 self.waiting.append(read)
@@ -169,6 +172,7 @@ class FollowerReads:
             return PAUSE_SECONDS
         service.count_keys()
         read.results += results
+        read.times += machine.read_times
         if len(results) < len(commands):
             read.until_seconds = self._now_seconds() + WAIT_SECONDS
             self._engine.schedule()

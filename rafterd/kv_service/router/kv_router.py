@@ -36,7 +36,7 @@ from rafter_kv.data.machine.steps import (
     transaction_length,
 )
 from rafter_kv.data.script_requests import has_scripts
-from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, charge_each
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
@@ -313,6 +313,7 @@ class KvRouter(Router):
 
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         if not (outbound.is_local and reply.attempt == 1 and reply.results):
+            charge_each(outbound.slots, outbound.positions, reply.times)
             super()._take_results(outbound, reply)
         elif self.follower_reads is not None:
             self.follower_reads.take_index(outbound, reply)

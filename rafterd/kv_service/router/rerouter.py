@@ -28,7 +28,7 @@ from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.steps import ONLY_KEY, Unit, is_unit, keys_of, transaction_length
 from rafter_kv.data.script_requests import RUN, is_run
 from rafter_kv.data.state.databases import split_database
-from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies, charge_each
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.transactions.timeouts import SHARED_PART_MIN
 from rafter_kv.slot_table import MOVED
@@ -129,7 +129,9 @@ class _Relay(Replies):
 
     def complete(self) -> None:
         slots = [each.slot for each in self._submissions for _ in each.positions]
-        deliver(slots, [at for each in self._submissions for at in each.positions], self.replies)
+        positions = [at for each in self._submissions for at in each.positions]
+        charge_each(slots, positions, self.times)
+        deliver(slots, positions, self.replies)
         self._backlog.in_flight -= 1
         self._schedule()
 

@@ -614,6 +614,7 @@ class GroupService(ReplicaListener):
             self.replica.leader,
             self.replica.node.term,
             self._newer_table(request),
+            request.times if is_last else None,
         )
         self._replies.write(request, new_tuple(Reply, fields))
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
+from rafter_core.features import EXECUTION_TIMES_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.raft_sender import PeerLinks
@@ -87,6 +88,8 @@ class ReplySender(ReplyWriter):
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has space."""
+        if reply.times and self._router.feature_level < EXECUTION_TIMES_LEVEL:
+            reply = reply._replace(times=None)
         waiting = self._waiting.get((node, shard))
         if waiting is None:
             rest = self._post(node, shard, reply)

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.entries import new_tuple
 from rafter_core.sessions.batch import Batch, BatchError, CommandRules, read_batch_incrementally
 from rafter_transport.payload import PayloadError, pack_item
 from rafterd.multiraft.placement import node_of
@@ -32,6 +33,7 @@ From level 3, all four may follow, and then the remaining time; from level 5, a 
 BRIEF_LOCK: Final = 0
 """The only result of BLOCKED and RECALLED lists the position of each command that touches a locked
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
+_TIME_END: Final = 1 << 48
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _VALUE_BYTES: Final = 512
 """The overhead per array element, each of which becomes an object."""
@@ -117,6 +119,7 @@ class Request:
         "start_by_ms",
         "step",
         "ticket",
+        "times",
         "timestamp_ms",
         "waits_since_ms",
         "waits_until_ms",
@@ -148,6 +151,18 @@ class Request:
         self.limit: ReplyLimit | None = None
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
+        self.times: list[int] | None = None
+        """See `Reply`."""
+
+    def add_times(self, start: int, times: list[int]) -> None:
+        """Add to the execution times of the commands from a position on. It may keep the list."""
+        own = self.times
+        if own is None:
+            self.times = [0] * start + times if start else times
+            return
+        own += [0] * (start + len(times) - len(own))
+        for at, ticks in enumerate(times):
+            own[start + at] += ticks
 
     def replace(self, batch: Batch) -> None:
         """Replace the batch to propose, and clear `has_scripts`."""
@@ -172,6 +187,9 @@ class Reply(NamedTuple):
 
     A page without results is a keepalive. From level 4, its `start` is the position of the running
     command, or the number of commands if the batch waits for the long work of others.
+
+    From level 7, the last page may have `times`: how long the leader has executed each command of
+    the batch, in units of 0.1 µs. Zeros at the end may be missing.
     """
 
     ticket: int
@@ -183,6 +201,7 @@ class Reply(NamedTuple):
     leader: int
     term: int
     table: bytes = b""
+    times: list[int] | None = None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -320,7 +339,9 @@ def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
         reply.leader,
         reply.term,
     ]
-    if reply.table:
+    if reply.times and rest is None:
+        item += [reply.table, reply.times]
+    elif reply.table:
         item.append(reply.table)
     return item, rest
 
@@ -349,11 +370,13 @@ def _size(result: Any) -> int:  # noqa: ANN401 - any result value
 
 def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
     """Return the reply in a REPLY item; raises PayloadError for a malformed one."""
-    if type(item) is list and len(item) == 9 and type(item[8]) is bytes:
-        return decode_reply(item[:8])._replace(table=item[8])
-    if type(item) is not list or len(item) != 8:
-        raise PayloadError("a reply is an array of eight")
-    ticket, attempt, status, start, results, is_last, leader, term = item
+    if type(item) is not list or not 8 <= len(item) <= 10:
+        raise PayloadError("a reply is an array of eight to ten")
+    ticket, attempt, status, start, results, is_last, leader, term = item[:8]
+    table = item[8] if len(item) > 8 else b""
+    times = item[9] if len(item) > 9 else None
+    if type(table) is not bytes or (len(item) > 9 and not _are_times(times)):
+        raise PayloadError("a reply is an array of eight, and then a slot table and times")
     for number in (ticket, attempt, status, start, leader, term):
         if type(number) is not int or number < 0:
             raise PayloadError("a reply's numbers are integers of at least 0")
@@ -365,4 +388,13 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         len(results) != 1 or not _are_numbers(results[0]) or len(results[0]) % 2
     ):
         raise PayloadError("a reply about locks has one result: pairs of position and transaction")
-    return Reply(ticket, attempt, ReplyStatus(status), start, results, is_last, leader, term, b"")
+    kind = ReplyStatus(status)
+    fields = (ticket, attempt, kind, start, results, is_last, leader, term, table, times)
+    reply: Reply = new_tuple(Reply, fields)
+    return reply
+
+
+def _are_times(values: object) -> bool:
+    return isinstance(values, list) and all(
+        isinstance(each, int) and 0 <= each < _TIME_END for each in values
+    )

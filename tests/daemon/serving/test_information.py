@@ -41,7 +41,7 @@ def test_the_feature_level_is_reported(bench: Bench) -> None:
 
 def test_command_and_error_statistics_have_the_format_of_redis(bench: Bench) -> None:
     count, refused = CommandCount(), CommandCount()
-    count.calls, count.microseconds, count.rejected, count.failed = 200, 20_100, 3, 4
+    count.calls, count.ticks, count.rejected, count.failed = 200, 201_000, 3, 4
     count.times[bucket_of(63)] = 198
     count.times[bucket_of(1000)] = 2
     refused.rejected = 1

@@ -10,7 +10,7 @@ A command whose keys lie in several groups gets a `Gather` of the same form in b
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
@@ -91,7 +91,7 @@ class CommandSource:
         """Return whether the commands behind a blocking one may be sent together with it."""
         return False
 
-    def answer_held(self, results: list[Result]) -> None:
+    def answer_held(self, results: list[Result], times: list[int]) -> None:
         """Answer the first of the commands behind a blocking one, which its chain has executed."""
         raise NotImplementedError
 
@@ -126,12 +126,17 @@ class SharedSource(CommandSource):
 class Replies(Completion):
     """Results that complete together: the part of a reply slot that groups use."""
 
-    __slots__ = ("connection", "protocol")
+    __slots__ = ("connection", "protocol", "times")
 
     def __init__(self, connection: CommandSource, count: int) -> None:
         super().__init__(connection, count)
         self.connection = connection
         self.protocol = connection.protocol
+        self.times = [0] * count
+        """The execution time of each command so far, in the ticks of `Stopwatch`.
+
+        Whatever passes results on towards a client's slot passes these on first.
+        """
 
     def reads_values(self) -> bool:
         """Return whether a long array has to be a list here, and not a `PagedArray`."""
@@ -160,6 +165,15 @@ class Replies(Completion):
         return False
 
 
+def charge_each(slots: list[Any], positions: list[int], times: list[int] | None) -> None:
+    """Add each execution time at its position of its slot. Call it before `deliver`."""
+    if times is not None:
+        for at in range(min(len(times), len(slots))):
+            slot, ticks = slots[at], times[at]
+            if ticks and isinstance(slot, Replies):
+                slot.times[positions[at]] += ticks
+
+
 class ReplySlot(Replies):
     """The replies to one read from a socket. The connection owns it; the front end fills it.
 
@@ -176,6 +190,7 @@ class ReplySlot(Replies):
         "command",
         "commands",
         "database",
+        "has_blocked",
         "has_errors",
         "held_bytes",
         "is_last",
@@ -202,7 +217,7 @@ class ReplySlot(Replies):
         self.script_calls: dict[int, bytes] | None = None
         """For MONITOR: by position, what a script has called. See REPORTS_CALLS."""
         self.database = 0
-        self.has_errors = False
+        self.has_errors = self.has_blocked = False
         self.is_shortened = False
         self.held_bytes = self.sent_bytes = 0
         """The size of the replies that wait to be sent, and of those that were."""
@@ -246,6 +261,13 @@ class ReplySlot(Replies):
         """Return whether a long reply is partly sent, so that no push may be written now."""
         reply = self.replies[self.replies_sent] if self.replies_sent < len(self.replies) else None
         return isinstance(reply, Encoder) and reply.is_suspended
+
+    def total_ticks(self) -> int:
+        """Return the execution time of all its commands."""
+        total = 0
+        for position in range(len(self.replies)):
+            total += self.times[position]
+        return total
 
     def names(self) -> list[bytes]:
         """Return the name of each command; empty for an invalid request."""
@@ -298,6 +320,7 @@ class Gather(Replies):
     def complete(self) -> None:
         """Combine the parts, and complete the parent if this was the last it waited for."""
         parent = self._parent
+        parent.times[self._position] += sum(self.times)
         error = joined_error(self.replies, self._is_write)
         result = self._combine(self.replies) if error is None else error
         if result is PENDING:
@@ -361,16 +384,24 @@ def combine_ok(results: list[Result]) -> Result:
 class Answers(Replies):
     """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
 
-    __slots__ = ("_take",)
+    __slots__ = ("_payer", "_position", "_take")
 
     def __init__(
         self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
     ) -> None:
         super().__init__(source, count)
         self._take = take
+        self._payer: Replies | None = None
+        self._position = 0
+
+    def charge_to(self, slot: Replies, position: int) -> None:
+        """Have the execution times count for the command that these reads serve."""
+        self._payer, self._position = slot, position
 
     def replans(self) -> bool:
         return True
 
     def complete(self) -> None:
+        if self._payer is not None:
+            self._payer.times[self._position] += sum(self.times)
         self._take(self.replies)

@@ -40,6 +40,10 @@ class Step:
         self.hash_slot = -1
         """The hash slot of a short single-key command, if already computed."""
 
+    def charge(self, ticks: int) -> None:
+        """Add to the command's execution time."""
+        self.slot.times[self.position] += ticks
+
     def deliver(self, result: Result) -> None:
         """Put the result in its place, and complete the slot if that was the last."""
         slot = self.slot
@@ -90,6 +94,11 @@ class Transaction:
         for (database, key), token in (self.watched or {}).items():
             found.setdefault(group_by_slot[slot_of(key)], []).extend((b"%d" % database, key, token))
         return found
+
+    def charge(self, times: list[int]) -> None:
+        """Add to the execution time of each step."""
+        for at, step in enumerate(self.steps):
+            step.charge(times[at])
 
     def finish(self, outcome: RequestOutcome, results: list[Result] | None = None) -> None:
         """Deliver the results, or else the outcome in place of each, and then call `end`."""

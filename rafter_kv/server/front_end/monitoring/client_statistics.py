@@ -1,14 +1,18 @@
 """Statistics of a shard's commands: calls, times and errors of each.
 
 Counted once for each read chunk, when its replies leave: most chunks hold one command, or many of
-one kind. The time of a command is that from the arrival of its chunk to the write of its reply, so
-it contains the log, the other nodes and the commands pipelined before it.
+one kind. The *latency* of a command runs from the arrival of its chunk to its reply, so
+it contains the log, the other nodes and the commands before it. Its *execution time* is only the
+work on the command itself, wherever that was done.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from mypy_extensions import i64
 
+from rafter_core.features import EXECUTION_TIMES_LEVEL
+from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.results import is_error
 from rafter_kv.server.front_end.discovery.expected_slots import ExpectedSlots
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
@@ -18,8 +22,9 @@ CALLS: Final = 0
 MICROSECONDS: Final = 1
 REJECTED: Final = 2
 FAILED: Final = 3
-BUCKETS_AT: Final = 4
-"""The offset of the latency histogram in a row, after the four counters above."""
+EXECUTION_TICKS: Final = 4
+BUCKETS_AT: Final = 5
+"""The offset of the latency histogram in a row, after the five counters above."""
 BUCKETS: Final = 108
 ROW_WORDS: Final = BUCKETS_AT + BUCKETS
 
@@ -40,20 +45,21 @@ _EXECUTED: Final = ("-ERR ", "-WRONGTYPE ", "-TIMEOUT ")
 
 
 class CommandCount:
-    """The statistics of one command; `times` is the latency histogram."""
+    """The statistics of one command; `microseconds` and the histogram `times` are of latency."""
 
-    __slots__ = ("calls", "failed", "microseconds", "rejected", "times")
+    __slots__ = ("calls", "failed", "microseconds", "rejected", "ticks", "times")
 
     def __init__(self) -> None:
         self.calls: i64 = 0
         self.microseconds: i64 = 0
         self.rejected: i64 = 0
         self.failed: i64 = 0
+        self.ticks: i64 = 0
         self.times = [0] * BUCKETS
 
     def row(self) -> list[int]:
         """Return it as a row of `ROW_WORDS`."""
-        return [self.calls, self.microseconds, self.rejected, self.failed, *self.times]
+        return [self.calls, self.microseconds, self.rejected, self.failed, self.ticks, *self.times]
 
 
 NEVER: Final = 1 << 62
@@ -67,6 +73,7 @@ class ClientStatistics:
     """
 
     __slots__ = (
+        "_has_times",
         "_last",
         "_last_command",
         "changes",
@@ -74,6 +81,7 @@ class ClientStatistics:
         "commands",
         "errors",
         "expected_slots",
+        "feature_level",
         "reads",
         "reply_bytes",
         "sampler",
@@ -95,9 +103,17 @@ class ClientStatistics:
         """By full name, such as CLIENT|ID."""
         self.errors: dict[str, int] = {}
         """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
+        self.feature_level: Callable[[], int] = lambda: EXECUTION_TIMES_LEVEL
+        self._has_times = False
         # Clients mostly ask the same again.
         self._last_command = b""
         self._last = CommandCount()
+
+    def has_times(self) -> bool:
+        """Return whether all leaders report execution times. Until then, latency stands in."""
+        if not self._has_times:
+            self._has_times = self.feature_level() >= EXECUTION_TIMES_LEVEL
+        return self._has_times
 
     def count(self, slot: ReplySlot, now_seconds: float) -> bool:
         """Count the commands of a slot whose replies are written now.
@@ -106,34 +122,43 @@ class ClientStatistics:
         """
         self.changes += 1
         microseconds: i64 = i64((now_seconds - slot.began_seconds) * 1_000_000.0)
-        commands = slot.commands
+        if not self.has_times():
+            slot.times = [microseconds * TICKS_PER_MICROSECOND] * len(slot.replies)
+        commands, bucket, ticks = slot.commands, bucket_of(microseconds), slot.total_ticks()
         if commands is None:
             command = slot.command
             if command:
-                self._add(command, len(slot.replies), microseconds)
+                self._add(command, len(slot.replies), microseconds, bucket, ticks)
         else:
-            calls: dict[bytes, int] = {}
-            for command in commands:
-                calls[command] = calls.get(command, 0) + 1
-            for command, number in calls.items():
+            for position, command in enumerate(commands):
                 if command:
-                    self._add(command, number, microseconds)
+                    self._add(command, 1, microseconds, bucket, slot.times[position])
         if slot.has_errors:
             self._count_errors(slot, microseconds)
-        return microseconds >= self.watched_microseconds
+        watched = self.watched_microseconds
+        return microseconds >= watched or ticks // TICKS_PER_MICROSECOND >= watched
+
+    def count_unsent(self, slot: ReplySlot, now_seconds: float) -> None:
+        """Count the executed commands of a client that has gone, as one does after its timeout."""
+        self.changes += 1
+        microseconds: i64 = i64((now_seconds - slot.began_seconds) * 1_000_000.0)
+        for position, command in enumerate(slot.names()):
+            if command and slot.times[position]:
+                self._add(command, 1, microseconds, bucket_of(microseconds), slot.times[position])
 
     def reject(self, command: bytes) -> None:
         """Count a command that was refused for its number of arguments."""
         self._of(command).rejected += 1
 
-    def _add(self, command: bytes, calls: i64, microseconds: i64) -> None:
+    def _add(self, command: bytes, calls: i64, microseconds: i64, bucket: i64, ticks: i64) -> None:
         count = self._last
         if command is not self._last_command:
             count = self._last = self._of(command)
             self._last_command = command
         count.calls += calls
         count.microseconds += calls * microseconds
-        count.times[bucket_of(microseconds)] += calls
+        count.ticks += ticks
+        count.times[bucket] += calls
 
     def _of(self, command: bytes) -> CommandCount:
         count = self.commands.get(command)
@@ -160,6 +185,7 @@ class ClientStatistics:
                 count.rejected += 1
                 count.calls -= 1
                 count.microseconds -= microseconds
+                count.ticks -= slot.times[position]
                 count.times[bucket_of(microseconds)] -= 1
 
 

@@ -556,7 +556,7 @@ def test_reads_that_span_iterations_see_one_point_in_time(
 ) -> None:
     bench = Bench().lead()
     bench.write("SET k v PX 1000")
-    bench.machine.slices = slices_late_after(3)
+    bench.machine.slices = slices_late_after(4)  # the stopwatch starts with one reading
     bench.put("many", [[b"STRLEN", b"k"]] * 40, [], sequence=0)
     bench.put("next", [[b"STRLEN", b"k"]], [], sequence=0)
     bench.turn()

@@ -145,6 +145,16 @@ def test_a_large_reply_is_cut_into_pieces_below_the_limit(shape: str) -> None:
     assert [result for reply in replies for result in reply.results] == [result] * 7
 
 
+def test_execution_times_follow_the_last_page() -> None:
+    large = b"v" * RESULTS_BYTES_PER_ITEM
+    first, last = encode_replies(reply_of([large, large])._replace(times=[3, 4]))
+    assert (first[8:], last[8:]) == ([], [b"", [3, 4]])
+    assert decode_reply(over_the_wire(last)).times == [3, 4]
+    for malformed in (None, 3, [-1], [1.5], [1 << 63]):
+        with pytest.raises(PayloadError):
+            decode_reply([*last[:9], malformed])
+
+
 def test_a_partial_reply_stays_partial() -> None:
     piece = reply_of([1, 2])._replace(start=5, is_last=False)
     assert [decode_reply(item) for item in encode_replies(piece)] == [piece]

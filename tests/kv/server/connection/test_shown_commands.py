@@ -51,7 +51,7 @@ def test_quick_commands_are_not_logged(server: FakeServer) -> None:
     assert slow_commands(server) == []
 
 
-def test_one_command_of_each_kind_is_logged_for_a_pipeline(server: FakeServer) -> None:
+def test_each_slow_command_of_a_pipeline_is_logged(server: FakeServer) -> None:
     use(server, slow_microseconds=0)
     with RawClient(server.port) as client:
         client.send(b"GET a\r\nSET b 1\r\nGET c\r\nNO-SUCH\r\nGET\r\n")
@@ -59,7 +59,7 @@ def test_one_command_of_each_kind_is_logged_for_a_pipeline(server: FakeServer) -
             client.reply()
         client.command(b"PING")
     logged = [entry.arguments for entry in slow_commands(server)]
-    assert logged == [[b"GET", b"a"], [b"SET", b"b", b"1"], [b"PING"]]
+    assert logged == [[b"GET", b"a"], [b"SET", b"b", b"1"], [b"GET", b"c"], [b"PING"]]
 
 
 def test_a_command_that_waits_for_a_key_is_not_slow(server: FakeServer) -> None:
@@ -67,7 +67,8 @@ def test_a_command_that_waits_for_a_key_is_not_slow(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"BLPOP", b"list", b"0.01")
         client.command(b"PING")
-    assert [entry.arguments for entry in slow_commands(server)] == [[b"PING"]]
+    blocked, _ = slow_commands(server)
+    assert (blocked.arguments[0], blocked.microseconds) == (b"BLPOP", 0)
 
 
 def test_a_large_command_is_abbreviated_in_the_log(server: FakeServer) -> None:
