@@ -5,7 +5,8 @@ leader proposes an *agreement* on what the programs of all members have. A repli
 differs in something that the log has used raises VersionError, which stops that replica alone.
 
 An agreement without `Rules` keeps the behavior of rafter 0.4.0, which is part of old logs. One
-whose rules are not *verified* keeps that of 0.5.0.
+whose rules are not *verified* keeps that of 0.5.0. Until they *ignore results*, replicas maintain
+the hash that 0.6.0 compares, so that a member with that release can use their snapshots.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ _RULES: Final = "!rules"
 """Both are entries of the stored layout, since 0.4.0 stops there and would skip a new field."""
 _VERIFIED_MARK: Final = {"?rafter": "a release after 0.5.0"}
 """0.5.0 takes this for an attribute that it lacks, and stops."""
+_IGNORING_MARK: Final = {"#rafter": "a release after 0.6.0"}
 
 
 class VersionError(ProgramRefused):
@@ -43,7 +45,9 @@ class Rules(msgspec.Struct, frozen=True, omit_defaults=True):
     used: int
     """The number of used commands when it was planned. After another, it is ignored."""
     is_verified: bool = False
-    """Whether results are hashed and compared, which is feature level 6."""
+    """Whether the outcomes of calls are hashed and compared, which is feature level 6."""
+    ignores_results: bool = False
+    """Whether an outcome is only whether the call has raised, which is feature level 7."""
 
 
 class Agreement(NamedTuple):
@@ -58,7 +62,7 @@ class Agreement(NamedTuple):
     @property
     def layout(self) -> dict[str, str]:
         """The types of the attributes."""
-        return {name: each for name, each in self.stored_layout.items() if name[:1] not in "!?"}
+        return {name: each for name, each in self.stored_layout.items() if name[:1] not in "!?#"}
 
     @property
     def rules(self) -> Rules | None:
@@ -84,6 +88,7 @@ class Terms:
         """The fields of records that this program has beyond the layout."""
         self.rules: Rules | None = None
         self.is_verified = False
+        self.ignores_results = False
         self.enabled: set[str] = set()
         self.used: set[str] = set()
         """The commands of this version that were called. They stay enabled."""
@@ -126,6 +131,7 @@ class Terms:
         self.active, self.count, self.used = active, count, {*used}
         self.layout, self.rules = agreement.layout, agreement.rules
         self.is_verified = bool(self.rules and self.rules.is_verified)
+        self.ignores_results = bool(self.rules and self.rules.ignores_results)
         self.enabled = {*agreement.commands, *used}
         shapes = ((active.fields[name].shape, text) for name, text in self.layout.items())
         self.added = frozenset(one for each, text in shapes for one in each.added_since(text) or ())
@@ -183,6 +189,8 @@ class Terms:
         is_own = offer.details and offer.details.layout_hash == layout_hash(active.layout)
         if self.is_verified and not (offer.details and offer.details.is_verified):
             return False
+        if self.ignores_results and not (offer.details and offer.details.ignores_results):
+            return False
         if not (is_own or self._has_agreed_layout(offer)):
             return False
         known = {key for key in self.enabled if active.command(key)} if is_own else set()
@@ -197,7 +205,11 @@ class Terms:
         has_rules = all(offer.details for each in running for offer in each.values())
         plans = (self._plan_version(each, running, has_rules) for each in sorted(self.versions))
         found = [each for each in plans if each]
-        return found[-1 if len(running) == len(programs) else 0] if found else None
+        if not found or len(running) == len(programs):
+            return found[-1] if found else None
+        first = found[0]
+        rules = first.rules and replace(first.rules, ignores_results=False)
+        return self._agreement(first.version, first.layout, {*first.commands}, rules)
 
     def plan_upgrade(self, programs: list[dict[int, Offer]]) -> Agreement | None:
         """Plan the next version, if all members have it."""
@@ -255,7 +267,8 @@ class Terms:
         if [each.layout_hash for each in details] != [layout_hash(own.layout)] * len(offers):
             return None
         is_verified = all(each.is_verified for each in details)
-        if self.is_verified and not is_verified:
+        ignores_results = all(each.ignores_results for each in details)
+        if (is_verified, ignores_results) < (self.is_verified, self.ignores_results):
             return None
         fixed = own.parts(used)
         if any(self._differs(fixed, own.code, each) for each in offers):
@@ -275,7 +288,7 @@ class Terms:
         is_uniform = all(each.code == own.code for each in details)
         program = own.code_hash if is_uniform else self.rules.program if self.rules else ""
         return self._agreement(
-            own.number, own.layout, commands, Rules(code, program, 0, is_verified)
+            own.number, own.layout, commands, Rules(code, program, 0, is_verified, ignores_results)
         )
 
     def _has_agreed_layout(self, offer: Offer) -> bool:
@@ -294,6 +307,7 @@ class Terms:
         stored = {**layout}
         if rules is not None:
             rules = replace(rules, used=len(self.used))
+            stored |= _IGNORING_MARK if rules.ignores_results else {}
             stored |= _VERIFIED_MARK if rules.is_verified else {}
             stored |= _MARK | {_RULES: msgspec.json.encode(rules, order="sorted").decode()}
         return Agreement(self.count, number, stored, sorted(commands))

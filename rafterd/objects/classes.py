@@ -56,7 +56,7 @@ def same_as(*edits: str) -> Callable[[C], C]:
 
     The error that refuses an edited class has the arguments. Each stands for one old and one new
     body, so a later edit is noticed again. One that begins with `results:` lets one start continue
-    although calls that ran again had other results.
+    although a call that ran again has raised in only one of its runs.
     """
     if not all(isinstance(each, str) for each in edits):
         raise TypeError(

@@ -1,4 +1,4 @@
-"""Hashes results and whole states. Hashes of results are stored, so they must not change.
+"""Hashes whole states, and results for members with 0.6.0. Releases compare these hashes.
 
 Equal values hash alike in every process, whatever their types. A field that has its default does
 not count, so that a program may add one.

@@ -28,6 +28,7 @@ from rafterd.objects.replies import (
     NOT_A_CALL,
     RAISED,
     RETURNED,
+    UNSENDABLE,
     UNSUPPORTED,
     Reply,
     failure,
@@ -35,7 +36,7 @@ from rafterd.objects.replies import (
     raised,
 )
 from rafterd.objects.samples import Sample
-from rafterd.objects.shapes import CODING_ERRORS, Added, canonical, encode
+from rafterd.objects.shapes import CODING_ERRORS, canonical, encode
 from rafterd.objects.snapshots import FIRST_FORMAT, FORMAT, Header, Progress, Reader, StateCapture
 from rafterd.objects.undo import Journal, ResultChanged
 
@@ -77,20 +78,16 @@ def _combined(digest: int, work: Steps[int] | None) -> Steps[int]:
     return digest if work is None else digest ^ (yield from work)
 
 
-def _execute(
-    state: object, method: Method[..., Any], packed: msgspec.Raw, zones: bytes, added: Added | None
-) -> tuple[Reply, int]:
-    """Return a command's reply and a hash of it. `added` is None under the rules of 0.5.0."""
-    reply, result = method._execute(state, packed, zones, added is not None)
-    return reply, reply[0] if added is None or reply[0] != RETURNED else hash_of(result, added)
+def _outcome(reply: Reply) -> int:
+    return RETURNED if reply[0] == UNSENDABLE else reply[0]
 
 
 def _repeat(state: object, outcome: int, method: Method[..., Any], *call: Any) -> None:
     """Run a command again for an undo. Raises ResultChanged."""
-    if _execute(state, method, *call)[1] != outcome:
+    if _outcome(method._execute(state, *call)[0]) != outcome:
         raise ResultChanged(
-            f"{method.name} ran again to undo a later call, and had another result than its caller "
-            "got: make it deterministic, then restart or rebuild this replica"
+            f"{method.name} ran again to undo a later call, and raised in only one of the two "
+            "runs: make it deterministic, then restart or rebuild this replica"
         )
 
 
@@ -174,9 +171,9 @@ class ObjectMachine:
             yield from journal.prepare()
         self._progress.calls += 1
         alarm, began = self._clock.alarm, perf_counter()
-        call = method, arguments, zones, terms.added if terms.is_verified else None
+        call = arguments, zones, terms.is_verified
         try:
-            reply, outcome = cast("tuple[Reply, int]", self._run(_execute, self.state, *call))
+            reply, result = cast("tuple[Reply, Any]", self._run(method._execute, self.state, *call))
         except BaseException as error:
             if not self._is_result(method.name, error):
                 raise
@@ -185,8 +182,11 @@ class ObjectMachine:
             if reply[0] == INVALID:  # the caller has checked them, so it may have run before
                 self.observer.error(method.name, InvalidArgument(reply[1].decode()))
             if reply[0] != RAISED or method.keeps_changes:
-                self._record(outcome)
-                repeat, seconds = (outcome, *call), perf_counter() - began
+                if self.hashes_results:
+                    self._record(reply[0] or hash_of(result, terms.added))
+                else:
+                    self._record(_outcome(reply))
+                repeat, seconds = (_outcome(reply), method, *call), perf_counter() - began
                 journal.add(self._clock.now, _repeat, repeat, seconds, len(arguments))
                 self._replay_seconds += seconds
                 return reply
@@ -345,6 +345,8 @@ class ObjectMachine:
         rules = None if terms.is_verified else agreement.rules
         if rules and terms.rules and (rules.is_verified or rules.program != terms.rules.program):
             progress.outcomes = 0  # a harmless edit may replay a failed call without failing
+        if agreement.rules and agreement.rules.ignores_results and not terms.ignores_results:
+            progress.outcomes = 0  # the hashes of results may differ
         if agreed is terms.active:
             yield from self._amend(agreed, agreement)
             return
@@ -480,24 +482,32 @@ class ObjectMachine:
                 found.update(Sample(seed, self._terms.added).digest(value))
         return int(found.intdigest())
 
+    @property
+    def hashes_results(self) -> bool:
+        """Whether `results` covers returned values, for 0.6.0. Correct replicas may then differ."""
+        return self._terms.is_verified and not self._terms.ignores_results
+
     def outcomes(self) -> int | None:
         """Return `Progress.outcomes`, or None if it cannot be compared with other replicas."""
-        is_comparable = self._terms.is_verified or self._terms.runs_agreed_program()
+        terms = self._terms
+        is_comparable = terms.ignores_results if terms.is_verified else terms.runs_agreed_program()
         return self._progress.outcomes if is_comparable else None
 
     def results(self) -> int | None:
-        """Return the running hash of all results, or None if the group has none."""
+        """Return the running hash of which calls have raised, or None if the group has none."""
         return self._progress.outcomes if self._terms.is_verified else None
 
     def require_results(self, expected: int) -> None:
         """Compare `results` with what this replica had here before. Raises ResultChanged."""
+        if self.hashes_results:
+            self._progress.outcomes = expected
         if self.results() in (None, expected):
             return
         token = f"results:{expected >> 32:08x}"
         if token not in self._terms.harmless:
             raise ResultChanged(
-                f"calls of {self._cls.__name__} since the last snapshot ran again, and had other "
-                "results than their callers got: code, a library or Python has changed, or a "
+                f"calls of {self._cls.__name__} since the last snapshot ran again, and one raised "
+                "in only one of the two runs: code, a library or Python has changed, or a "
                 "command is not deterministic. Start the previous program and close it in order, "
                 "which saves the state, or call rebuild_group. To continue with the changed "
                 f'results, put @same_as("{token}") on the class'

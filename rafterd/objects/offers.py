@@ -24,6 +24,8 @@ class Details(msgspec.Struct):
     harmless: list[str]
     is_verified: bool = False
     """Whether it has the rules of feature level 6. The ready types do not need them."""
+    ignores_results: bool = False
+    """The same for feature level 7."""
 
 
 class Offer(NamedTuple):
@@ -44,8 +46,9 @@ def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str]) -> by
     offers, details = {}, {}
     for number, each in versions.items():
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
+        is_class = not each.is_ready_type
         details[number] = Details(
-            layout_hash(each.layout), each.code, sorted(harmless), not each.is_ready_type
+            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class
         )
     return encode(offers | {_DETAILS: (0, [msgspec.json.encode(details).decode()])})
 

@@ -29,7 +29,7 @@ class Progress(msgspec.Struct):
     calls: int = 0
     """How many commands and timers have run."""
     outcomes: int = 0
-    """A running hash of their results. Under the rules of 0.5.0, only of which were undone."""
+    """A running hash of which have raised. Under the rules of 0.6.0, also of their results."""
     timer_failures: int = 0
     upgrade_failures: int = 0
     upgrade_seconds: float = 0.0

@@ -1,6 +1,6 @@
 """What a node does for replicated classes, whose code may differ at the next start or on a peer.
 
-It takes snapshots so that few calls run again, and has the replicas compare their results.
+It takes snapshots so that few calls run again, and has the replicas compare which have raised.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ ELECTION_SECONDS: Final = 3.0
 class ClassUpkeep:
     """Use it on the node's loop.
 
-    `submit(group, command)` proposes, and `on_compare(group, index, hash)` gets the results.
+    `submit(group, command)` proposes, and `on_compare(group, ...)` is that of each `Verifier`.
     `next_look()` waits for the next poll, or raises NodeClosed.
     """
 
@@ -44,7 +44,7 @@ class ClassUpkeep:
         host: GroupHost,
         directory: DataDirectory,
         submit: Callable[[int, list[bytes]], asyncio.Future[Any]],
-        on_compare: Callable[[int, int, int], None],
+        on_compare: Callable[[int, int, int, bool], None],
         next_look: Callable[[], Awaitable[None]],
     ) -> None:
         self._next_look = next_look
@@ -90,9 +90,13 @@ class ClassUpkeep:
             raise GroupFailed(f"group {group}: {machine.refusal}")
 
     def compares(self, group: int) -> bool:
-        """Tell whether the replicas of a group compare all results."""
+        """Tell whether the replicas of a group compare which calls have raised."""
         found = self._find(group)
-        return found is not None and found[2].machine.results() is not None
+        return (
+            found is not None
+            and found[2].machine.results() is not None
+            and not found[2].machine.hashes_results
+        )
 
     def retract(self, group: int) -> None:
         """Drop the recorded results of a replica that the majority has contradicted."""
@@ -136,7 +140,7 @@ class ClassUpkeep:
             return
         try:
             async with asyncio.timeout(SAVE_SECONDS):
-                if self._is_alone(replica, machine) and self.compares(group):
+                if self._is_alone(replica, machine) and verifier.machine.results() is not None:
                     released = self._submit(group, [COMMAND, RELEASE])
                     self.closing.add(group)
                     await asyncio.wait([released], timeout=ELECTION_SECONDS)

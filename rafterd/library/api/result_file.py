@@ -1,4 +1,4 @@
-"""The file `results`, in which a replica of a class notes the hash of its results so far.
+"""The file `results`, in which a replica of a class notes a hash of which calls have raised.
 
 A start compares the calls that run again with it. Each group has a slot of 32 bytes: a `Mark` and
 its checksum. A slot is written before the results are sent, and is not synced: it survives the end

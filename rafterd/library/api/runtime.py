@@ -62,7 +62,7 @@ HANDOVER_SECONDS = 2.0
 """How long a closing node waits for others to take over its leaderships."""
 ITEMS_VERSION = 4
 OUTVOTED = (
-    "a command had a result or an exception here, and not on the majority: run the same code on "
+    "a command raised here and not on the majority, or the reverse: run the same code on "
     "all members, make it deterministic, and call rebuild_group({})"
 )
 
@@ -371,7 +371,8 @@ class Runtime:
         self.gossip.announce([group])
         self.review([group])
 
-    def _take_results(self, group: int, index: int, results: int) -> None:
+    def _take_results(self, group: int, index: int, results: int, may_differ: bool) -> None:
+        self.integrity.may_differ[group] = may_differ
         self.gossip.results[group] = index, results
         self.gossip.announce([group])
         self.review([group])

@@ -1,4 +1,4 @@
-"""Checks one replica of `rafterd.objects`: its results against its past, and its digests."""
+"""Checks one replica of `rafterd.objects`: which calls raise against its past, and its digests."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ SLICE_SECONDS: Final = 0.002
 class Verifier:
     """Follows the entries of an `ObjectMachine`, on the thread that applies them.
 
-    `on_calls()` hears of entries with commands, and `on_compare(index, hash)` of comparisons.
+    `on_calls()` hears of entries with commands, and `on_compare(index, hash, may_differ)` of
+    comparisons.
     """
 
     def __init__(
@@ -28,7 +29,7 @@ class Verifier:
         machine: Any,  # noqa: ANN401 - a layer above
         file: ResultFile,
         on_calls: Callable[[], object],
-        on_compare: Callable[[int, int], object],
+        on_compare: Callable[[int, int, bool], object],
     ) -> None:
         self.machine = machine
         self.expected = file.read(group)
@@ -67,7 +68,7 @@ class Verifier:
         """Report the hash of the results so far."""
         self.is_compared = True
         if self.expected is None and (results := self.machine.results()) is not None:
-            self._on_compare(index, results)
+            self._on_compare(index, results, self.machine.hashes_results)
 
     def restored(self, index: int) -> None:
         """Continue after a snapshot."""

@@ -128,8 +128,16 @@ def without_details(machine):
 
 def as_release_5(machine):
     """Return a machine's program as rafter 0.5.0 describes it."""
-    offers = msgspec.msgpack.decode(machine.describe_program())
-    offers[-1][1] = [offers[-1][1][0].replace(',"is_verified":true', "")]
+    return without_flag(as_release_6(machine), "is_verified")
+
+
+def as_release_6(machine):
+    return without_flag(machine.describe_program(), "ignores_results")
+
+
+def without_flag(program, name):
+    offers = msgspec.msgpack.decode(program)
+    offers[-1][1] = [offers[-1][1][0].replace(f',"{name}":true', "")]
     return msgspec.msgpack.encode(offers)
 
 

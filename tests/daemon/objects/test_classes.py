@@ -264,7 +264,8 @@ def test_a_group_that_starts_without_a_member_uses_no_version_that_it_may_lack()
     new, late, complete = ObjectMachine(Bank2), ObjectMachine(Bank), ObjectMachine(Bank2)
     late.apply([agree(new, ObjectMachine(Bank2), absent=1)])
     assert new.apply([DEPOSIT]) == late.apply([DEPOSIT])
-    assert agree(new, late) is None
+    assert b"ignores_results" in agree(new, late)
+    assert (agree(new, late), new.query("version")) == (None, 1)
     agree(complete, ObjectMachine(Bank2))
     assert (new.query("version"), complete.query("version")) == (1, 2)
 

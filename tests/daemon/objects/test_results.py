@@ -1,10 +1,12 @@
-"""An acknowledged result stays, or a replica says that it would not."""
+"""Replicas compare which calls have raised. What a call returns stops none of them."""
 
 # ruff: noqa: RUF012
 
 import asyncio
+import contextlib
 import re
 import shutil
+import uuid
 from collections import OrderedDict
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime
@@ -15,10 +17,10 @@ import pytest
 
 from rafterd import GroupFailed
 from rafterd.library.api import held_replies
-from rafterd.objects import command, machine, proxy, query, replicated, same_as, undo
+from rafterd.objects import ObjectMachine, command, machine, proxy, query, replicated, same_as, undo
 from rafterd.objects.hashes import hash_of
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Replica, create
+from tests.daemon.objects.kit import Replica, agree, as_release_6, create, without_flag
 from tests.support.waiting import until, wait_for
 
 
@@ -30,9 +32,11 @@ def till_with(*fees):
         total: int = 0
         recent: list[dict[str, int]] = []
 
-        @command
+        @command(raises=ValueError)
         def pay(self, amount: int) -> int:
             self.total += amount - (left.pop(0) if left[1:] else left[0])
+            if self.total < 0:
+                raise ValueError("the fee is higher")
             return self.total
 
         @command
@@ -90,12 +94,12 @@ async def crash(nodes):
 
 @pytest.mark.parametrize("threaded", [False, True])
 @with_nodes
-async def test_a_start_that_would_change_a_result_refuses_until_the_state_is_saved(nodes, threaded):
+async def test_a_start_that_would_lose_a_call_refuses_until_the_state_is_saved(nodes, threaded):
     assert await till(await start(nodes, Till, threaded=threaded)).pay(100) == 99
     await crash(nodes)
     for _ in range(2):
-        with pytest.raises(GroupFailed, match=r"other results .* previous program"):
-            await start(nodes, till_with(5), threaded=threaded)
+        with pytest.raises(GroupFailed, match=r"one of the two runs.* previous program"):
+            await start(nodes, till_with(500), threaded=threaded)
         await nodes.stop(1)
     await start(nodes, Till, threaded=threaded)
     await nodes[1].close_group(1)
@@ -108,17 +112,18 @@ async def test_the_refusal_has_a_token_that_accepts_the_changed_results(nodes):
     await till(await start(nodes, Till)).pay(100)
     await crash(nodes)
     with pytest.raises(GroupFailed) as refused:
-        await start(nodes, till_with(5))
+        await start(nodes, till_with(500))
     await nodes.stop(1)
     accept = same_as(re.search(r"results:\w+", str(refused.value))[0])
-    assert await till(await start(nodes, accept(till_with(5)))).get() == 95
+    assert await till(await start(nodes, accept(till_with(500)))).get() == 0
 
 
 @with_nodes
 async def test_a_new_group_is_not_held_to_the_results_of_a_deleted_one(nodes):
     await till(await start(nodes, Till)).pay(100)
     await nodes[1].delete_group(1)
-    assert await till(await nodes[1].create_group(1, replicated(till_with(5)))).pay(100) == 95
+    with pytest.raises(ValueError, match="fee is higher"):
+        await till(await nodes[1].create_group(1, replicated(till_with(500)))).pay(100)
 
 
 @with_nodes
@@ -155,11 +160,12 @@ async def test_a_member_that_is_added_after_an_edit_runs_no_call_of_the_earlier_
 
 @pytest.mark.slow
 @with_nodes
-async def test_only_the_replica_with_other_results_stops_and_the_right_program_heals_it(nodes):
+async def test_only_the_replica_that_alone_raises_stops_and_the_right_program_heals_it(nodes):
     peers = 1, 2, 3
-    classes = Till, Till, till_with(5)
+    classes = Till, Till, till_with(500)
     one, two, three = await asyncio.gather(*(start(nodes, classes[n - 1], n, peers) for n in peers))
-    await till(one).pay(100)
+    with contextlib.suppress(ValueError):  # if node 3 leads
+        await till(one).pay(100)
     await until(lambda: "not on the majority" in three.status().failure)
     assert await till(two).get() == 99
     await nodes.stop(3)
@@ -169,9 +175,10 @@ async def test_only_the_replica_with_other_results_stops_and_the_right_program_h
 
 @pytest.mark.slow
 @with_nodes
-async def test_other_results_without_a_majority_are_reported(nodes):
-    groups = await asyncio.gather(*(start(nodes, till_with(n), n, (1, 2)) for n in (1, 2)))
-    await till(groups[0]).pay(100)
+async def test_other_outcomes_without_a_majority_are_reported(nodes):
+    groups = await asyncio.gather(*(start(nodes, till_with(70 * n), n, (1, 2)) for n in (1, 2)))
+    with contextlib.suppress(ValueError):
+        await till(groups[0]).pay(100)
     await until(lambda: all(each.status().warning for each in groups))
     assert not any(each.status().failure for each in groups)
 
@@ -190,9 +197,9 @@ async def test_an_exception_of_any_class_that_all_replicas_raise_is_the_result(n
     assert (await groups[0].check()).equal == [[1, 2, 3]]
 
 
-def test_an_undo_that_would_change_an_earlier_result_stops_the_replica(monkeypatch):
+def test_an_undo_that_would_lose_an_earlier_call_stops_the_replica(monkeypatch):
     monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
-    call = Replica(till_with(1, 5))
+    call = Replica(till_with(1, 500))
     call(Till.pay, 100)
     with pytest.raises(undo.ResultChanged, match=r"Till\.pay ran again"):
         call(Till.fail, 2)
@@ -211,6 +218,85 @@ def test_a_result_may_have_the_order_of_a_set():
     one, other = Replica(Tags), Replica(Tags)
     assert one(Tags.add, [0, 8]) != other(Tags.add, [8, 0])
     assert one.machine.results() == other.machine.results()
+
+
+def shop_with(stamp):
+    class Shop:
+        sold: int = 0
+
+        @command(raises=ValueError)
+        def sell(self, count: int) -> str:
+            self.sold += count
+            if count < 0:
+                raise ValueError(count)
+            return f"{self.sold} {stamp()}"
+
+    return Shop
+
+
+def test_a_result_that_varies_survives_an_undo_and_a_replay(monkeypatch):
+    monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
+    call = Replica(shop := shop_with(uuid.uuid4))
+    call(shop.sell, 1)
+    with pytest.raises(ValueError, match="-1"):
+        call(shop.sell, -1)
+    before = call.machine.results()
+    call.replay(shop)
+    assert call.machine.results() == before
+
+
+@contextlib.contextmanager
+def rules_of_release_6():
+    describe = ObjectMachine.describe_program
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            ObjectMachine, "describe_program",
+            lambda self: without_flag(describe(self), "ignores_results"),
+        )  # fmt: skip
+        yield
+
+
+def test_the_hash_of_release_6_is_kept_until_all_members_are_known_to_be_newer():
+    one = ObjectMachine(Till)
+    assert b"0.6.0" not in agree(one, absent=1)
+    assert one.plan_command({1: one.describe_program(), 2: as_release_6(one)}) is None
+    one.apply([Till.pay.encode(100)])
+    assert one.results() == 6589780480882914180  # as 0.6.0 has computed it
+    assert one.accepts_program(as_release_6(one))
+    assert b"after 0.6.0" in agree(one)
+    assert not one.accepts_program(as_release_6(one))
+    assert one.plan_command({1: one.describe_program(), 2: as_release_6(one)}) is None
+
+
+@with_nodes
+async def test_the_mark_of_release_6_refuses_no_start(nodes):
+    shop = shop_with(uuid.uuid4)
+    with rules_of_release_6():
+        await proxy(shop, await start(nodes, shop), timeout=30).sell(1)
+    await crash(nodes)
+    assert (await proxy(shop, await start(nodes, shop), timeout=30).sell(1)).startswith("2 ")
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_replica_with_other_results_runs_before_and_after_the_switch_of_rules(nodes):
+    peers, shops = (1, 2, 3), {1: shop_with(str), 2: shop_with(str), 3: shop_with(int)}
+
+    async def sell_and_compare():
+        before = groups[2].status().commit_index
+        await proxy(shops[1], groups[0], timeout=30).sell(1)
+        await until(lambda: nodes[3].runtime.gossip.results.get(1, (0, 0))[0] > before)
+        assert (await groups[2].check()).equal == [[1, 2, 3]]
+        assert not any(each.status().failure or each.status().warning for each in groups)
+
+    with rules_of_release_6():
+        groups = await asyncio.gather(*(start(nodes, shops[n], n, peers) for n in peers))
+    await sell_and_compare()
+    for n in reversed(peers):
+        await nodes.stop(n)
+        groups[n - 1] = await start(nodes, shops[n], n, peers)
+    await until(lambda: nodes[3].runtime.upkeep.compares(1))
+    await sell_and_compare()
 
 
 def counter_with(node, short_nodes):
@@ -247,6 +333,15 @@ async def test_an_exception_of_the_leader_alone_is_not_the_result(nodes, threade
     short_nodes.add(leader)
     assert sorted(await asyncio.gather(counter.add(), counter.add())) == [2, 3]
     await until(lambda: "not on the majority" in nodes[leader].runtime.status(1).failure)
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_replica_that_alone_raises_also_stops_under_the_rules_of_release_6(nodes):
+    with rules_of_release_6():
+        _, counter = await start_counters(nodes, (1, 2, 3), {3})
+    await counter.add()
+    await until(lambda: "not on the majority" in nodes[3].runtime.status(1).failure)
 
 
 @pytest.mark.slow
