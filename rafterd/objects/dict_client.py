@@ -15,7 +15,7 @@ from rafterd.objects.dict_state import DictState, Event, Position
 from rafterd.objects.errors import InvalidArgument, UndecodableValue, Unsupported
 from rafterd.objects.link import RETRY_SECONDS, Link
 from rafterd.objects.methods import Method
-from rafterd.objects.shapes import Values
+from rafterd.objects.values import Values
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -1,10 +1,10 @@
-"""Pydantic models as JSON, which is how rafter 0.5.0 has logged and stored them."""
+"""Pydantic models as JSON, and validators that are more lenient than their own."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime, time, timezone
 from typing import Any, Final
 from zoneinfo import ZoneInfo
@@ -15,6 +15,8 @@ _CONSTRAINTS: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "now_op",
      "max_digits", "decimal_places", "tz_constraint"}
 )  # fmt: skip
+_SCALARS: Final = ("str", "int", "float")
+_REFUSALS: Final = (ValueError, AssertionError)
 _NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
 
 
@@ -32,6 +34,29 @@ def from_json(cls: Any, text: Any, *, was_valid: bool) -> Any:
             with contextlib.suppress(Exception):
                 return with_plain_zones(_lenient_validator(cls).validate_json(text))
         raise
+
+
+def key_of(name: str, info: Any) -> str:
+    """Return the key of a field in `to_json`."""
+    return str(info.serialization_alias or name)
+
+
+def objects_in(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+    """Yield the models in a value, outer ones first, each with its part of the parsed JSON."""
+    parts: Any = ()
+    if getattr(value, "__pydantic_root_model__", False):
+        parts = [(value.root, data)]
+    elif isinstance(value, list | tuple) and isinstance(data, list):
+        parts = zip(value, data, strict=False)
+    elif isinstance(value, dict) and isinstance(data, dict):
+        parts = zip(value.values(), data.values(), strict=False)
+    elif hasattr(value, "model_fields_set") and isinstance(data, dict):
+        yield value, data
+        fields = type(value).model_fields.items()
+        parts = [(vars(value).get(name), data.get(key_of(name, info))) for name, info in fields]
+    for each, found in parts:
+        if isinstance(found, list | dict):
+            yield from objects_in(each, found)
 
 
 @per_class
@@ -67,29 +92,50 @@ def _lenient_validator(cls: Any) -> Any:
     return SchemaValidator(_lenient(cls.__pydantic_core_schema__))
 
 
-def _lenient(schema: Any) -> Any:
+@functools.lru_cache(maxsize=256)
+def checking_validator(cls: Any) -> Any:
+    """Return a validator for a model's own output, which skips checks of raw input and of time."""
+    from pydantic_core import SchemaValidator
+
+    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, keeps_checks=True))
+
+
+def _lenient(schema: Any, keeps_checks: bool = False) -> Any:
     """Return a core schema without constraints, whose validators let a refused value pass."""
     if isinstance(schema, list | tuple):
-        return type(schema)(map(_lenient, schema))
+        return type(schema)(_lenient(each, keeps_checks) for each in schema)
     if not isinstance(schema, dict):
         return schema
     if not isinstance(kind := schema.get("type"), str):
-        return {key: _lenient(each) for key, each in schema.items()}
+        return {key: _lenient(each, keeps_checks) for key, each in schema.items()}
     made = {
-        key: each if key in _NOT_SCHEMAS else _lenient(each)
+        key: each if key in _NOT_SCHEMAS else _lenient(each, keeps_checks)
         for key, each in schema.items()
-        if key not in _CONSTRAINTS
+        if key not in (("now_op",) if keeps_checks else _CONSTRAINTS)
     }
-    if kind in ("function-before", "function-after", "function-wrap"):
-        call = made["function"]
-        call["function"] = functools.partial(_tolerate, call["function"], kind == "function-wrap")
+    last = "function-plain" if keeps_checks else "function-after"
+    if kind in ("function-before", "function-wrap", last):
+        call, caught = made["function"], Exception if keeps_checks else _REFUSALS
+        is_wrap = kind == "function-wrap"
+        call["function"] = functools.partial(_tolerate, call["function"], caught, is_wrap)
+    if keeps_checks and kind == "function-after" and made["schema"]["type"] in _SCALARS:
+        return _around(made, "function-wrap", _unless_converted)
     if kind != "model":
         return made
     # Pydantic would use the validator that the class has, so a stand-in takes the attributes.
-    outer = {"type": "function-after"} | ({"ref": made.pop("ref")} if "ref" in made else {})
     finish = functools.partial(_from_stand_in, made["cls"], made.pop("post_init", None))
     made |= {"cls": _StandIn, "custom_init": False}
-    return outer | {"schema": made, "function": {"type": "no-info", "function": finish}}
+    return _around(made, "function-after", finish)
+
+
+def _around(schema: dict[str, Any], kind: str, function: object) -> dict[str, Any]:
+    outer = {"type": kind} | ({"ref": schema.pop("ref")} if "ref" in schema else {})
+    return outer | {"schema": schema, "function": {"type": "no-info", "function": function}}
+
+
+def _unless_converted(value: Any, validate: Callable[[Any], Any]) -> Any:
+    """Pass a container in the place of a scalar, which the field's validator may have made."""
+    return value if isinstance(value, list | dict) else validate(value)
 
 
 class _StandIn:
@@ -105,14 +151,16 @@ def _from_stand_in(cls: Any, post_init: str | None, found: Any) -> Any:
     extra = getattr(found, "__pydantic_extra__", None)
     model = new_model(cls, vars(found), extra, found.__pydantic_fields_set__)
     if post_init:
-        _tolerate(getattr(model, post_init), False, None)
+        _tolerate(getattr(model, post_init), _REFUSALS, False, None)
     return model
 
 
-def _tolerate(validator: Callable[..., Any], is_wrap: bool, value: Any, *more: Any) -> Any:
+def _tolerate(
+    validator: Callable[..., Any], caught: Any, is_wrap: bool, value: Any, *more: Any
+) -> Any:
     try:
         return validator(value, *more)
-    except (ValueError, AssertionError):
+    except caught:
         return more[0](value) if is_wrap else value
 
 

@@ -12,6 +12,7 @@ The *compact* form, for large values, is an `ext` with the image alone. A `str` 
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import inspect
 import zlib
@@ -48,19 +49,22 @@ _DIGITS: Final = bytes.maketrans(_BLANKS, b"0123")
 _WINDOW_BITS: Final = -13
 
 
-class _NoImage(TypeError):
+class NoImage(TypeError):
     """A value has a type that only the model's own serializers know."""
 
 
-def encode_model(model: Any, *, is_compact: bool = False) -> object:
-    """Return what stands for a model in msgpack. Raises TypeError and ValueError."""
+def encode_model(model: Any, *, is_compact: bool = False, notes: object = "model") -> object:
+    """Return what stands for a model in msgpack. Raises TypeError and ValueError.
+
+    `notes` take the place of the image's tag, which 0.6.0 skips.
+    """
     if not hasattr(model, "model_dump_json"):
         raise TypeError(f"a {type(model).__name__} cannot be encoded")
-    if not _is_model(type(model)):
+    if not is_model(type(model)):
         return to_json(model)
     try:
-        image = msgspec.msgpack.encode(_pack(model))
-    except _NoImage:
+        image = msgspec.msgpack.encode((notes, *_pack(model)[1:]))
+    except NoImage:
         return closest_json(model)
     if not is_compact:
         with contextlib.suppress(ValueError):  # such as for bytes that are not UTF-8
@@ -90,19 +94,29 @@ def decode_model(cls: Any, value: Any, *, was_valid: bool = False, is_exact: boo
     """
     if cls is object:
         return value
-    if not (is_exact and isinstance(value, bytes | msgspec.msgpack.Ext)):
+    image = open_form(cls, value)[1] if is_exact else None
+    if image is None:
         return from_json(cls, value, was_valid=was_valid)
     try:
+        return ImageReader().model(cls, *image[2:])
+    except (LookupError, AttributeError) as error:
+        raise ValueError(f"it is not a {cls.__name__}: {error!r}") from None
+
+
+def open_form(cls: Any, value: Any) -> tuple[Any, Any]:
+    """Return the JSON of an encoded model, and its image or None. Raises ValueError."""
+    try:
+        if isinstance(value, msgspec.msgpack.Ext):
+            return "", msgspec.msgpack.decode(zlib.decompress(value.data))
         if not isinstance(value, bytes):
-            image = zlib.decompress(value.data)
-        else:
-            text, _, blanks = value.partition(b"\n")
-            if not blanks or blanks.strip():
-                return from_json(cls, value, was_valid=was_valid)
-            deflated = int(blanks.translate(_DIGITS), 4).to_bytes(len(blanks) // 4, "big")
-            image = zlib.decompressobj(_WINDOW_BITS, zdict=text[:4096]).decompress(deflated)
-        return _Reader().model(cls, *msgspec.msgpack.decode(image)[2:])
-    except (zlib.error, LookupError, AttributeError) as error:
+            return value, None
+        text, _, blanks = value.partition(b"\n")
+        if not blanks or blanks.strip():
+            return value.decode(), None
+        deflated = int(blanks.translate(_DIGITS), 4).to_bytes(len(blanks) // 4, "big")
+        image = zlib.decompressobj(_WINDOW_BITS, zdict=text[:4096]).decompress(deflated)
+        return text.decode(), msgspec.msgpack.decode(image)
+    except zlib.error as error:
         raise ValueError(f"it is not a {cls.__name__}: {error!r}") from None
 
 
@@ -123,15 +137,15 @@ def check_models(sent: object, arrived: object) -> None:
 def _models_in(value: object) -> list[Any]:
     found: list[Any] = []
     msgspec.msgpack.encode(value, enc_hook=found.append)
-    return [each for each in found if _is_model(type(each))]
+    return [each for each in found if is_model(type(each))]
 
 
 def _difference(model: Any, other: Any) -> str:
     """Return the name of an attribute in which two models differ, or an empty string."""
-    own, found = _attributes(model), _attributes(other)
+    own, found = attributes_in(model), attributes_in(other)
     names = model.model_fields_set ^ other.model_fields_set
     for name, value in (model.__pydantic_private__ or {}).items():
-        with contextlib.suppress(_NoImage):  # such as a lock, which the model makes again
+        with contextlib.suppress(NoImage):  # such as a lock, which the model makes again
             _pack(value)
             own[name], found[name] = value, getattr(other, name, None)
     names |= {name for name in own if name not in found or not _is_same(own[name], found[name])}
@@ -139,19 +153,30 @@ def _difference(model: Any, other: Any) -> str:
 
 
 def _is_same(value: object, other: object) -> bool:
-    with contextlib.suppress(_NoImage):
+    with contextlib.suppress(NoImage):
         # NaN, and instances without __eq__, differ from their copies.
         return value == other or repr(_pack(value)) == repr(_pack(other))
     return False
 
 
-def _is_model(cls: type) -> bool:
+def is_exactly(value: object, other: object) -> bool:
+    """Tell whether two values are equal, and have the same types and time zones."""
+    if type(value) in (str, int, bool, type(None)):
+        return type(value) is type(other) and value == other
+    with contextlib.suppress(NoImage):
+        return repr(_pack(value)) == repr(_pack(other))
+    return value == other
+
+
+@per_class
+def is_model(cls: type) -> bool:
+    """Tell whether a class is a model of pydantic 2."""
     return hasattr(cls, "model_fields_set")
 
 
-def _attributes(model: Any) -> dict[str, Any]:
+def attributes_in(model: Any) -> dict[str, Any]:
     """Return the fields and the extra attributes of a model."""
-    own, fields = vars(model), _fields(type(model))
+    own, fields = vars(model), fields_of(type(model))
     return {name: own[name] for name in fields if name in own} | (model.model_extra or {})
 
 
@@ -197,20 +222,28 @@ class _Field:
         try:
             return pydantic.TypeAdapter(self.info.annotation)
         except pydantic.PydanticUserError as error:
-            raise _NoImage(str(error)) from None
+            raise NoImage(str(error)) from None
+
+    def has_type(self, value: object) -> bool:
+        """Tell whether a value has the annotated type without a conversion."""
+        try:
+            return bool(self.adapter.validate_python(copy.deepcopy(value), strict=True) == value)
+        except (TypeError, ValueError):
+            return False
 
     def pack(self, value: object) -> object:
-        with contextlib.suppress(_NoImage):
+        with contextlib.suppress(NoImage):
             return _pack(value)
         with contextlib.suppress(ValueError):
             text = self.adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False)
             if self.adapter.validate_json(text) == value:
                 return "json", text
-        raise _NoImage
+        raise NoImage
 
 
 @per_class
-def _fields(cls: Any) -> dict[str, _Field]:
+def fields_of(cls: Any) -> dict[str, _Field]:
+    """Return the fields of a model class."""
     cls.model_rebuild(raise_errors=False)  # it may name classes that were defined after it
     return {name: _Field(info) for name, info in cls.model_fields.items()}
 
@@ -237,19 +270,19 @@ def _pack(value: Any) -> Any:
         return name, hex(value)
     if isinstance(value, Enum):
         return "enum", name, _pack(value.value)
-    if _is_model(cls):
+    if is_model(cls):
         return "model", name, *_pack_model(value)
     if hasattr(cls, "get_secret_value"):
         return "secret", name, _pack(value.get_secret_value())
     if is_record(cls) or (isinstance(value, tuple) and hasattr(cls, "_fields")):
         names = field_names(cls) if is_record(cls) else cls._fields
         return "record", name, {each: _pack(getattr(value, each)) for each in names}
-    raise _NoImage
+    raise NoImage
 
 
 def _pack_model(model: Any) -> tuple[object, ...]:
-    fields, given, attributes = _fields(type(model)), model.model_fields_set, {}
-    for name, value in _attributes(model).items():
+    fields, given, attributes = fields_of(type(model)), model.model_fields_set, {}
+    for name, value in attributes_in(model).items():
         if field := fields.get(name):
             attributes[name] = field.pack(value), field.signature, name in given
         else:
@@ -258,7 +291,7 @@ def _pack_model(model: Any) -> tuple[object, ...]:
     return attributes, {name: _pack(each) for name, each in private.items()}
 
 
-class _Reader:
+class ImageReader:
     """Unpacks the values of one field. `is_changed` tells whether a record has lost its class."""
 
     def __init__(self, field: _Field | None = None) -> None:
@@ -288,9 +321,9 @@ class _Reader:
     def _instance(self, tag: str, name: str, content: Any, private: Any = None) -> Any:
         cls: Any = self._field.classes.get(name, object) if self._field else object
         if tag == "model":
-            if _is_model(cls):
+            if is_model(cls):
                 return self.model(cls, content, private)
-            data = {key: _Reader().value(each[0]) for key, each in content.items()}
+            data = {key: ImageReader().value(each[0]) for key, each in content.items()}
         elif tag == "record":
             data = {key: self.value(each) for key, each in content.items()}
             if issubclass(cls, tuple) and [*data] == [*getattr(cls, "_fields", ())]:
@@ -309,10 +342,10 @@ class _Reader:
 
     def model(self, cls: Any, attributes: dict[str, Any], private: dict[str, Any]) -> Any:
         """Return a model. It is validated only if `cls` does not fit the attributes."""
-        fields, policy = _fields(cls), cls.model_config.get("extra")
+        fields, policy = fields_of(cls), cls.model_config.get("extra")
         values, given, fits = {}, set(), True
         for name, (packed, signature, is_set) in attributes.items():
-            reader = _Reader(field := fields.get(name))
+            reader = ImageReader(field := fields.get(name))
             values[name] = reader.value(packed)
             if field:
                 fits &= signature == field.signature and not reader.is_changed
@@ -334,7 +367,7 @@ class _Reader:
         names = type(model).__private_attributes__
         if not names:
             return model
-        reader = _Reader(_private_field(type(model)))
+        reader = ImageReader(other_field(type(model)))
         found = {name: reader.value(packed[name]) for name in names if name in packed}
         if reader.is_changed:
             raise ValueError(f"a private attribute of {type(model).__name__} needs an annotation")
@@ -349,7 +382,7 @@ class _Reader:
 
 
 @per_class
-def _private_field(cls: Any) -> _Field:
+def other_field(cls: Any) -> _Field:
     """Return a field that names the classes of all private attributes."""
     hints: dict[str, Any] = {}
     for base in filter(lambda each: getattr(each, "__private_attributes__", None), cls.__mro__):

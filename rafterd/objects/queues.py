@@ -14,7 +14,8 @@ from rafterd.objects.link import Awaited, Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import Method, command, query, signalled, timer
-from rafterd.objects.shapes import Value, Values
+from rafterd.objects.shapes import Value
+from rafterd.objects.values import Values
 from rafterd.objects.waiting import Turn
 
 V = TypeVar("V")

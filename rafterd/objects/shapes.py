@@ -12,10 +12,7 @@ from typing import (
     Annotated,
     Any,
     Final,
-    Generic,
     TypeAlias,
-    TypeVar,
-    cast,
     get_origin,
     get_type_hints,
 )
@@ -24,10 +21,9 @@ import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
-from rafterd.objects.errors import InvalidArgument, UndecodableValue
 from rafterd.objects.models import check_models, closest_json, decode_model, encode_model
 from rafterd.objects.records import field_names, is_frozen, is_record
-from rafterd.objects.unchecked import HOOKS, UncheckedDecoder, default_of, overwritten_field
+from rafterd.objects.unchecked import UncheckedDecoder, default_of
 
 CODING_ERRORS: Final = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """What msgspec raises for a value that it cannot encode or decode."""
@@ -35,7 +31,6 @@ encode: Final = msgspec.msgpack.Encoder().encode
 TIMESTAMP: Final = re.compile(rb"\xd6\xff|\xd7\xff|\xc7\x0c\xff")
 """How msgpack begins a datetime with a zone."""
 
-_BINARY: Final = (bytes, bytearray, memoryview)
 _CONSTRAINTS: Final = (
     "gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "tz", "tag",
 )  # fmt: skip
@@ -44,8 +39,6 @@ _MUTABLE: Final = (
     kinds.AnyType, kinds.ListType, kinds.SetType, kinds.DictType, kinds.TypedDictType,
     kinds.ByteArrayType, kinds.MemoryViewType,
 )  # fmt: skip
-
-V = TypeVar("V")
 
 Added: TypeAlias = frozenset[tuple[type, str]]
 """Fields of record classes that an earlier program lacked."""
@@ -106,9 +99,6 @@ class Shape:
             self.encode: Callable[[Any], bytes] = self._encode if self.has_models else encode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
-        self._has_hooks = any(
-            hasattr(get_origin(cls) or cls, each) for cls in self.classes for each in HOOKS
-        )
 
     def reader(self, *, is_exact: bool = True) -> Callable[[Any], Any]:
         """Return a function like `read`. See `decode_model` for `is_exact`."""
@@ -128,36 +118,12 @@ class Shape:
                 return packed
         return _encode_compactly(value)
 
-    def with_offsets(self, value: Any, packed: bytes, decoded: Any) -> bytes:
-        """Return what `send` has, but with the datetimes as text, if that keeps their offsets.
-
-        All releases read that as a datetime, though only where it is annotated as one.
-        """
-        if self.has_times and TIMESTAMP.search(packed):
-            with contextlib.suppress(*CODING_ERRORS):
-                plain = msgspec.to_builtins(value, builtin_types=_BINARY, enc_hook=encode_model)
-                found = self.decode(spelled := encode(plain))
-                fits = len(spelled) <= self._bytes_max and canonical(found) != canonical(decoded)
-                if fits and self.encode(found) == self.encode(decoded):
-                    return spelled
-        return packed
-
     def send(self, value: Any) -> tuple[bytes, Any]:
-        """Return a value encoded, and as it arrives. Raises CODING_ERRORS if it would change."""
+        """Return a value encoded, and as it arrives. Raises CODING_ERRORS if a model changes."""
         packed = self.encode(value)
         decoded = self.decode(packed)
         if self.has_models:
             check_models(value, decoded)
-        if self._has_hooks and canonical(self.decode(self.encode(decoded))) != canonical(decoded):
-            raise ValueError(
-                "a `__post_init__` changes its record again whenever that is decoded: move the "
-                "change to the code that makes the record"
-            )
-        if self._has_hooks and (field := overwritten_field(value, decoded)):
-            raise ValueError(
-                f"`{field}` would arrive changed, since `__post_init__` runs again whenever its "
-                "record is decoded: let that keep a value that is already set"
-            )
         return packed, decoded
 
     @functools.cached_property
@@ -280,32 +246,3 @@ def canonical(value: Any, seen: set[int] | None = None) -> str:
     if isinstance(value, set | frozenset):
         texts.sort()
     return f"{cls.__name__}({', '.join(texts)})"
-
-
-class Values(Generic[V]):
-    """Encodes the values of a dict or queue in clients, so replicas need not know their type."""
-
-    def __init__(self, annotation: type[V]) -> None:
-        self._shape = Shape(annotation, "the type of the values", OBJECT_VALUE_BYTES_MAX)
-
-    def pack(self, value: V) -> bytes:
-        """Encode a value. Raises InvalidArgument."""
-        try:
-            packed = self._shape.with_offsets(value, *self._shape.send(value))
-        except CODING_ERRORS as error:
-            raise InvalidArgument(f"the value does not have the declared type: {error}") from None
-        if len(packed) > OBJECT_VALUE_BYTES_MAX:
-            raise InvalidArgument(
-                f"the value has {len(packed)} bytes, {OBJECT_VALUE_BYTES_MAX} are allowed: "
-                "keep large values elsewhere"
-            )
-        return packed
-
-    def unpack(self, packed: bytes, where: object) -> V:
-        """Decode a value. Raises UndecodableValue if a client has stored another type."""
-        try:
-            return cast("V", self._shape.read(packed))
-        except Exception as error:  # noqa: BLE001 - the type's own code may raise anything
-            failure = UndecodableValue(f"the value of {where!r} has another type: {error}")
-            failure.packed = packed
-            raise failure from None

@@ -18,7 +18,7 @@ from rafterd.objects.dict_client import DictClient, Listing
 from rafterd.objects.dict_commits import Check, DictState2, Outcome, Receipt, Write, check_limits
 from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument
 from rafterd.objects.link import Deadline, finish
-from rafterd.objects.shapes import Values
+from rafterd.objects.values import Values
 
 V = TypeVar("V")
 V_co = TypeVar("V_co", covariant=True)

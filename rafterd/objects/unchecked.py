@@ -18,7 +18,7 @@ import msgspec.inspect as kinds
 from msgspec import Raw
 from msgspec.msgpack import decode
 
-from rafterd.objects.records import field_names, is_record, per_class, set_attribute
+from rafterd.objects.records import is_record, per_class, set_attribute
 
 HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 _SEQUENCES: Final[dict[type, Any]] = {
@@ -30,40 +30,6 @@ _SEQUENCES: Final[dict[type, Any]] = {
 def default_of(field: Any) -> Any:
     """Return the default of a field, as `msgspec.inspect` describes that."""
     return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-
-
-def overwritten_field(sent: Any, decoded: Any, field: str = "") -> str:
-    """Return the name of a record's field that decoding has changed; empty if there is none.
-
-    A conversion to the annotated type is no change. `field` is the one that holds `sent`.
-    """
-    cls = type(sent)
-    if is_record(cls) and type(decoded) is cls:
-        parts = [
-            (getattr(sent, name), getattr(decoded, name), f"{cls.__name__}.{name}")
-            for name in field_names(cls)
-            if getattr(sent, name, msgspec.UNSET) is not msgspec.UNSET
-        ]
-    elif isinstance(sent, dict) and isinstance(decoded, dict):
-        if len(sent) != len(decoded):
-            return field
-        parts = [(each, decoded[key], field) for key, each in sent.items() if key in decoded]
-    elif isinstance(sent, list | tuple) and isinstance(decoded, list | tuple):
-        if len(sent) != len(decoded):
-            return field
-        parts = [(one, other, field) for one, other in zip(sent, decoded, strict=True)]
-    else:
-        return field if field and _differ(sent, decoded) else ""
-    return next(filter(None, (overwritten_field(*part) for part in parts)), "")
-
-
-def _differ(sent: Any, decoded: Any) -> bool:
-    types = {type(sent), type(decoded)}
-    if (len(types - {type(None)}) > 1 and types != {int, float}) or sent == decoded:
-        return False
-    # NaN, and a time in a repeated hour, are unequal even to a faithful copy.
-    encode = functools.partial(msgspec.msgpack.encode, enc_hook=repr)
-    return encode(sent) != encode(decoded)
 
 
 class UncheckedDecoder:

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from rafterd.objects import InvalidArgument, UndecodableValue, command, version
-from rafterd.objects.shapes import Values
+from rafterd.objects.values import Values
 from tests.daemon.objects.kit import Replica
 
 T = TypeVar("T")
@@ -121,23 +121,22 @@ def test_only_the_caller_lets_a_post_init_refuse_a_record(kind, value, error):
 
 @dataclass
 class Order:
-    price: float
-    extra: Any = None
-    status: str = ""
-    notes: list[str] = field(default_factory=list)
+    prices: list[int]
+    total: int = 0
 
     def __post_init__(self):
-        self.status, self.notes = "new", []
+        self.total = sum(self.prices)
 
 
-@pytest.mark.parametrize(("name", "edit"), [("status", "paid"), ("notes", ["urgent"])])
-def test_a_record_is_refused_if_its_post_init_would_undo_an_edit(name, edit):
-    values = Values(dict[str, list[Order]])
-    orders = [Order(1, (SLOT, {2})), Order(float("nan"), datetime.now(ZoneInfo("Asia/Tokyo")))]
-    assert values.unpack(values.pack({"a": orders}), "key")["a"][0].price == 1
-    setattr(orders[1], name, edit)
-    with pytest.raises(InvalidArgument, match=f"Order.{name}` would arrive changed"):
-        values.pack({"a": orders})
+def test_a_record_that_was_edited_after_its_post_init_is_accepted_and_derived_again():
+    class Shop:
+        @command
+        def total(self, order: Order) -> int:
+            return order.total
+
+    order, values = Order([1]), Values(Order)
+    order.prices.append(2)
+    assert values.unpack(values.pack(order), "key").total == Replica(Shop)(Shop.total, order) == 3
 
 
 def test_a_refused_record_hides_no_wrong_type():

@@ -30,8 +30,8 @@ from pydantic import (
     field_validator,
 )
 
-from rafterd.objects import InvalidArgument, UndecodableValue, command, replicated, shapes
-from rafterd.objects.shapes import Values
+from rafterd.objects import InvalidArgument, UndecodableValue, command, replicated
+from rafterd.objects.values import Values
 from tests.daemon.objects.kit import Replica
 
 T = TypeVar("T")
@@ -85,14 +85,6 @@ class Tree(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
     children: list["Tree"] = []
     kind: Literal[Color.RED] = Color.RED
-
-
-@dataclass
-class Taxed:
-    cents: int
-
-    def __post_init__(self):
-        self.cents *= 2
 
 
 class Ranged(BaseModel):
@@ -163,13 +155,11 @@ class Offer(Price):
         (Ranged, Ranged(span=range(1, 3)), "`span`"),
         (Price, Tree(), "Field required"),
         (Price, b"{}\n \t \t", "not a Price|truncated"),
-        (Taxed, Taxed(1), "__post_init__"),
     ],
 )
-def test_a_value_that_would_change_is_refused_by_the_caller(annotation, value, text):
-    for send in echo_class(annotation).echo.encode, Values(annotation).pack:
-        with pytest.raises(InvalidArgument, match=text):
-            send(value)
+def test_an_argument_that_would_change_is_refused_by_the_caller(annotation, value, text):
+    with pytest.raises(InvalidArgument, match=text):
+        echo_class(annotation).echo.encode(value)
 
 
 def test_a_stored_model_is_read_with_added_fields_and_validated_for_other_types():
@@ -194,7 +184,7 @@ def test_a_model_may_fill_the_limit_of_a_value():
 
 @pytest.mark.parametrize("count", [3, 7])
 def test_models_whose_json_fits_the_limit_stay_readable_by_release_5(monkeypatch, count):
-    monkeypatch.setattr(shapes, "OBJECT_VALUE_BYTES_MAX", 100)
+    monkeypatch.setattr("rafterd.objects.values.OBJECT_VALUE_BYTES_MAX", 100)
     models, values = [box(int, n) for n in range(count)], Values(list[Box[int]])
     packed = values.pack(models)
     assert values.unpack(packed, "key") == models
@@ -202,7 +192,7 @@ def test_models_whose_json_fits_the_limit_stay_readable_by_release_5(monkeypatch
 
 
 def test_a_large_model_keeps_what_its_json_would_lose(monkeypatch):
-    monkeypatch.setattr(shapes, "OBJECT_VALUE_BYTES_MAX", 80)
+    monkeypatch.setattr("rafterd.objects.values.OBJECT_VALUE_BYTES_MAX", 80)
     days = [1]
     dated = create_model("Dated", day=(int, Field(default_factory=lambda: days[-1])))
     for model in dated(), Price(cents=1):

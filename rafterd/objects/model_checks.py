@@ -1,0 +1,110 @@
+"""Validates a pydantic model again before it is stored, since an assignment is not validated.
+
+Its own JSON may not do as the input: that masks secrets, and may omit or rename fields.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Collection, Iterator
+from typing import Any, Final
+
+from rafterd.objects.model_json import checking_validator, key_of, objects_in, to_json
+from rafterd.objects.models import attributes_in, fields_of, is_model
+
+MASK: Final = "**********"
+_NUMBER_ERRORS: Final = ("int_type", "float_type", "bool_type")
+_LAYOUT_ERRORS: Final = ("missing", "extra_forbidden")
+"""These come from a model's serializers and aliases, and not from its values."""
+
+
+def checked_input(model: Any) -> tuple[str, list[Any]]:
+    """Return JSON from which a model's class can make it again, and pydantic's errors for that."""
+    text = _input_of(model, ())
+    if errors := _errors(type(model), text):
+        text = _input_of(model, {key for each in errors for key in each["loc"]})
+        errors = _errors(type(model), text)
+    return text, errors
+
+
+def input_key(name: str, info: Any) -> str:
+    """Return a key under which a field is validated."""
+    choices = getattr(info.validation_alias, "choices", [info.validation_alias])
+    return next((each for each in choices if isinstance(each, str)), name)
+
+
+def _errors(cls: Any, text: str, strict: bool | None = None) -> list[Any]:
+    from pydantic import ValidationError
+
+    try:
+        checking_validator(cls).validate_json(text, strict=strict)
+    except ValidationError as error:
+        found = error.errors(include_url=False, include_context=False)
+        if strict is None and not any(each["type"] in _NUMBER_ERRORS for each in found):
+            return _errors(cls, text, False)  # behind a validator, a strict date refuses its JSON
+        return [each for each in found if each["type"] not in _LAYOUT_ERRORS]
+    return []
+
+
+def _input_of(model: Any, refused: Collection[object]) -> str:
+    """Complete a model's JSON. The `refused` keys lose their serializers, and their defaults."""
+    try:
+        text = to_json(model, warnings=False)
+        data = _unmasked(model, json.loads(text)) if MASK in text else json.loads(text)
+    except ValueError:  # such as for bytes that are not UTF-8
+        data = _plain(model)
+    moves: list[tuple[dict[str, Any], str, str | None]] = []
+    for each, found in objects_in(model, data):
+        for name, value, info in _declared(each):
+            key, wanted = key_of(name, info), input_key(name, info)
+            if key not in found or wanted in refused:
+                found[key] = _plain(value)
+            if wanted in refused and name not in each.model_fields_set and value == info.default:
+                moves.append((found, key, None))
+            elif wanted != key:
+                moves.append((found, key, wanted))
+    for found, target, value in [(found, to, found.pop(key)) for found, key, to in moves]:
+        if target is not None:
+            found[target] = value
+    return json.dumps(data, ensure_ascii=False, separators=(",", ":"))
+
+
+def _declared(model: Any) -> Iterator[tuple[str, Any, Any]]:
+    fields = fields_of(type(model))
+    for name, value in attributes_in(model).items():
+        if name in fields:
+            yield name, value, fields[name].info
+
+
+def _unmasked(model: Any, data: Any) -> Any:
+    """Put the secrets of a model into its parsed JSON."""
+
+    def merged(masked: Any, plain: Any) -> Any:
+        if isinstance(masked, dict) and isinstance(plain, dict):
+            return {key: merged(each, plain.get(key, each)) for key, each in masked.items()}
+        if isinstance(masked, list) and isinstance(plain, list) and len(masked) == len(plain):
+            return [*map(merged, masked, plain)]
+        return plain if masked == MASK else masked
+
+    return merged(data, _plain(model))
+
+
+def _plain(value: Any) -> Any:
+    """Return a value as parsed JSON, without the serializers of models."""
+    from pydantic_core import to_jsonable_python
+
+    if is_model(type(value)):
+        found = {key_of(name, info): _plain(each) for name, each, info in _declared(value)}
+        return found["root"] if value.__pydantic_root_model__ else found
+    if hasattr(value, "get_secret_value"):
+        return _plain(value.get_secret_value())
+    if isinstance(value, dict):
+        value = {key: _plain(each) for key, each in value.items()}
+    elif isinstance(value, list | tuple | set | frozenset):
+        return [*map(_plain, value)]
+    elif isinstance(value, bytes):
+        with contextlib.suppress(UnicodeError):
+            return value.decode()
+        return "?" * len(value)
+    return to_jsonable_python(value, serialize_unknown=True)

@@ -1,0 +1,278 @@
+"""Pydantic models in a dict or queue: validated JSON, which is read through the reader's model.
+
+An ordinary model is a msgpack `str` with its JSON. Trailing whitespace has one character for each
+key of that JSON, a tab if the field was not set.
+
+If JSON would lose something, the model has the exact form of `models`, which clients with 0.6.0
+need. Its *notes* have the JSON to validate, and the *patches* that restore the rest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+from msgspec.msgpack import decode, encode
+
+from rafterd.objects.model_checks import MASK, checked_input, input_key
+from rafterd.objects.model_json import from_json, key_of, objects_in, to_json
+from rafterd.objects.models import (
+    ImageReader,
+    NoImage,
+    attributes_in,
+    decode_model,
+    encode_model,
+    fields_of,
+    is_exactly,
+    is_model,
+    open_form,
+    other_field,
+)
+from rafterd.objects.records import per_class
+
+_GIVEN: Final = "__pydantic_fields_set__"
+_ABSENT: Final = object()
+
+
+class _Patch(NamedTuple):
+    path: list[Any]
+    """Positions in containers, and `[name, key]` for the attributes of models."""
+    packed: Any
+    signature: int
+    keeps_value: bool
+    """Whether validation gives an unequal value, and not only another type or time zone."""
+
+
+class _GivenOfInvalid(set[str]):
+    """The `model_fields_set` of a model that was invalid when read. `model_copy` keeps it."""
+
+    form: Any = None
+
+    def __repr__(self) -> str:
+        return repr({*self})
+
+
+# Writing --------------------------------------------------------------------------------------
+
+
+def store_model(model: Any) -> object:
+    """Return what stands for a model in msgpack, or None if only the exact form can.
+
+    Raises ValueError if it is invalid, and was not so when it was read.
+    """
+    cls, errors, patches, form = type(model), [], [], None
+    with contextlib.suppress(Exception):  # a validator may raise anything for its own output
+        text = _marked(model, to_json(model, warnings=False))
+        if MASK not in text and not any(_patches(model, _validated(cls, text), [])):
+            return text
+    with contextlib.suppress(Exception):
+        text, errors = checked_input(model)
+        text = _marked(model, text)
+        twin = _validated(cls, text, was_valid=True)
+        patches = [*_patches(model, twin, [])]
+        if not patches and text.rstrip() == to_json(model, warnings=False):
+            form = text
+        elif not any(_patches(model, _patched(twin, patches), [], is_patched=True)):
+            exact = encode_model(twin, notes=(text, patches))
+            form = None if isinstance(exact, str) else exact
+    _refuse(model, errors, patches)
+    return form
+
+
+def _refuse(model: Any, errors: list[Any], patches: list[_Patch]) -> None:
+    """Raise the first error that is new, and is not due to a validator that has run twice."""
+    changed = {each.path[-1][1] for each in patches if each.keeps_value}
+    earlier = []
+    if errors and isinstance(given := model.model_fields_set, _GivenOfInvalid):
+        earlier = [*map(_gist, checked_input(load_model(type(model), given.form))[1])]
+    for each in errors:
+        is_repeated = changed.intersection(each["loc"]) if each["loc"] else changed
+        if not is_repeated and _gist(each) not in earlier:
+            place = ".".join(map(str, [type(model).__name__, *each["loc"]]))
+            raise ValueError(f"{place}: {each['msg']}")
+
+
+def _gist(error: Any) -> object:
+    keys = [each for each in error["loc"] if isinstance(each, str)]
+    return keys, error["msg"], None if isinstance(error["input"], dict) else error["input"]
+
+
+def _marked(model: Any, text: str) -> str:
+    unset = {at for at, each, name in _numbered(model, text) if name not in each.model_fields_set}
+    return text + "".join(" \t"[at in unset] for at in range(max(unset, default=-1) + 1))
+
+
+def _numbered(model: Any, text: str) -> Iterator[tuple[int, Any, str]]:
+    """Yield the number of each key of some JSON that is a field, with its model and its name."""
+    numbers: dict[tuple[int, str], int] = {}
+
+    def number(found: dict[str, Any]) -> dict[str, Any]:
+        for key in found:
+            numbers[id(found), key] = len(numbers)
+        return found
+
+    for each, found in objects_in(model, json.loads(text, object_hook=number)):
+        for name, field in fields_of(type(each)).items():
+            key = input_key(name, field.info)
+            if (at := numbers.get((id(found), key if key in found else name))) is not None:
+                yield at, each, name
+
+
+def _all_attributes(model: Any) -> dict[str, Any]:
+    private = getattr(model, "__pydantic_private__", None) or {}
+    return attributes_in(model) | private
+
+
+@per_class
+def _made_anew(cls: Any) -> list[str]:
+    """Return the attributes outside the JSON whose factories may give a reader another value."""
+    excluded = {name: info for name, info in cls.model_fields.items() if info.exclude}
+    found = (excluded | cls.__private_attributes__).items()
+    return [name for name, info in found if info.default_factory not in (None, list, dict, set)]
+
+
+def _patches(
+    model: Any, twin: Any, path: list[Any], *, is_patched: bool = False
+) -> Iterator[_Patch]:
+    """Yield what a validated copy lacks. A subclass, or a value of a wrong type, is converted."""
+    fields, found = fields_of(type(twin)), _all_attributes(twin)
+    own = _all_attributes(model)
+    if type(model) is not type(twin):
+        own = {name: each for name, each in own.items() if name in found}
+    for name in () if is_patched else _made_anew(type(twin)):
+        found.pop(name, None)
+    if (given := model.model_fields_set & own.keys()) != twin.model_fields_set & own.keys():
+        own[_GIVEN] = given
+    for name, value in own.items():
+        other, inner = found.get(name, _ABSENT), list[Any]()
+        is_matched = _match(value, other, [], inner)
+        if is_matched and not inner:
+            continue
+        field = fields.get(name) or other_field(type(twin))
+        place = [*path, [name, input_key(name, field.info) if name in fields else name]]
+        if is_matched or (name in fields and _is_conversion(field, value, other)):
+            for positions, *pair in inner:
+                yield from _patches(pair[0], pair[1], place + positions, is_patched=is_patched)
+            continue
+        with contextlib.suppress(NoImage):  # such as a lock, which the model makes again
+            packed, reader = decode(encode(field.pack(value))), ImageReader(field)
+            if not (is_exactly(reader.value(packed), other) or reader.is_changed):
+                yield _Patch(place, packed, field.signature, name in fields and value != other)
+
+
+def _match(value: Any, other: Any, path: list[int], models: list[Any]) -> bool:
+    """Tell whether two values are the same apart from their models, which are collected."""
+    cls = type(other)
+    if cls is type(value) and cls in (list, tuple, dict) and len(value) == len(other):
+        is_same = cls is not dict or is_exactly([*value], [*other])
+        for at, pair in enumerate(zip(_items(value), _items(other), strict=True)):
+            is_same &= _match(*pair, [*path, at], models)
+        return is_same
+    if is_model(cls) and isinstance(value, cls):
+        models.append((path, value, other))
+        return True
+    return is_exactly(value, other)
+
+
+def _items(container: Any) -> Any:
+    return [*container.values()] if isinstance(container, dict) else container
+
+
+def _is_conversion(field: Any, value: Any, other: Any) -> bool:
+    """Tell whether validation has only normalized a value: its type, or case and padding."""
+    if type(value) is type(other) is str:
+        return value.strip().lower() == other.strip().lower()
+    if type(value) is int and type(other) is float:
+        return value == other
+    return field.has_type(other) and not field.has_type(value)
+
+
+# Reading --------------------------------------------------------------------------------------
+
+
+def load_model(cls: Any, form: Any) -> Any:
+    """Return a stored model of any release, even if it is invalid by now. Raises ValueError."""
+    text, image = open_form(cls, form)
+    patches = []
+    if image and isinstance(image[0], list):
+        (text, patches), image = image[0], None
+    try:
+        valid = _validated(cls, text)
+    except Exception:  # noqa: BLE001 - a validator may raise anything for its own output
+        valid = None
+    if image:
+        model = _from_image(cls, form, text, valid)
+    else:
+        model = _patched(_validated(cls, text, was_valid=True) if valid is None else valid, patches)
+    if valid is None:
+        object.__setattr__(model, _GIVEN, given := _GivenOfInvalid(model.model_fields_set))
+        given.form = form
+    return model
+
+
+def _validated(cls: Any, text: str, *, was_valid: bool = False) -> Any:
+    model = from_json(cls, text, was_valid=was_valid)
+    if marks := text[len(text.rstrip()) :]:
+        for at, each, name in _numbered(model, text):
+            if marks[at : at + 1] == "\t":
+                each.model_fields_set.discard(name)
+    return model
+
+
+def _patched(model: Any, patches: list[Any]) -> Any:
+    """Apply the patches whose places the reader's model still has."""
+    for (*path, last), packed, signature, _ in patches:
+        with contextlib.suppress(LookupError, AttributeError, TypeError):
+            owner = model
+            for step in path:
+                is_item = isinstance(step, int)
+                owner = _items(owner)[step] if is_item else getattr(owner, _name(owner, *step))
+            _patch(owner, _name(owner, *last), packed, signature)
+    return model
+
+
+def _patch(model: Any, name: str, packed: Any, signature: int) -> None:
+    field = fields_of(type(model)).get(name)
+    reader = ImageReader(field or other_field(type(model)))
+    value = reader.value(packed)
+    if reader.is_changed:
+        return
+    if field:
+        if signature == field.signature or field.has_type(value):
+            vars(model)[name] = value
+    elif name == _GIVEN:
+        object.__setattr__(model, _GIVEN, value & attributes_in(model).keys())
+    elif name in type(model).__private_attributes__:
+        model.__pydantic_private__[name] = value
+    elif model.model_extra is not None:
+        model.model_extra[name] = value
+
+
+def _name(model: Any, name: str, key: str) -> str:
+    """Return the present name of an attribute, which may have been renamed under its key."""
+    fields = fields_of(type(model)).items()
+    return next((each for each, field in fields if input_key(each, field.info) == key), name)
+
+
+def _from_image(cls: Any, form: Any, text: str, valid: Any) -> Any:
+    """Read an exact form without notes. Only its JSON, read as `valid`, follows aliases."""
+    try:
+        model = decode_model(cls, form)
+    except ValueError:
+        if valid is None or MASK in text:
+            raise
+        return valid
+    data = None if valid is None else json.loads(text)
+    twins = {id(found): each for each, found in objects_in(valid, data)}
+    for each, found in objects_in(model, data):
+        twin = twins.get(id(found))
+        for name, field in fields_of(type(each)).items() if type(twin) is type(each) else ():
+            key = key_of(name, field.info)
+            if key != name and key in found and name not in each.model_fields_set:
+                own = each.model_dump(mode="json", by_alias=True, include={name}, warnings=False)
+                if own.get(key) != found[key] and MASK not in str(found[key]):
+                    vars(each)[name] = getattr(twin, name)
+                    each.model_fields_set.add(name)
+    return model

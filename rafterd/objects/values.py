@@ -1,0 +1,107 @@
+"""Encodes the values of a dict or queue in clients, so replicas need not know their type."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any, Generic, TypeVar, cast
+
+import msgspec
+
+from rafterd.objects.errors import InvalidArgument, UndecodableValue
+from rafterd.objects.models import decode_model, encode_model, is_model
+from rafterd.objects.shapes import (
+    CODING_ERRORS,
+    OBJECT_VALUE_BYTES_MAX,
+    TIMESTAMP,
+    Shape,
+    canonical,
+    encode,
+)
+from rafterd.objects.stored_models import load_model, store_model
+from rafterd.objects.unchecked import UncheckedDecoder
+
+V = TypeVar("V")
+
+
+def _load(cls: Any, form: Any) -> Any:
+    return load_model(cls, form) if is_model(cls) else decode_model(cls, form, was_valid=True)
+
+
+class _Models:
+    """The hooks of msgspec for the models in one value. Each is validated once."""
+
+    def __init__(self) -> None:
+        self.needs_images = False
+        self._forms: dict[int, object] = {}
+        self._models: dict[object, Any] = {}
+
+    def store(self, model: Any) -> object:
+        if id(model) not in self._forms:
+            form = store_model(model) if is_model(type(model)) else encode_model(model)
+            self.needs_images |= form is None
+            self._forms[id(model)], self._models[getattr(form, "data", form)] = form, model
+        return self._forms[id(model)]
+
+    def check(self, cls: Any, form: Any) -> Any:
+        """Return the model in a place of the class `cls`. One of another class is validated."""
+        if cls is object:
+            return form
+        model = self._models.get(getattr(form, "data", form))
+        if type(model) is cls:
+            return model
+        return _load(cls, form) if isinstance(model, cls) else decode_model(cls, form)
+
+
+class Values(Generic[V]):
+    """The encoding of one type. Raises TypeError if it has none."""
+
+    def __init__(self, annotation: type[V]) -> None:
+        self._annotation = annotation
+        self._shape = shape = Shape(annotation, "the type of the values", OBJECT_VALUE_BYTES_MAX)
+        self._read = UncheckedDecoder(annotation, _load).decode if shape.has_models else shape.read
+
+    def pack(self, value: V) -> bytes:
+        """Encode a value. Raises InvalidArgument."""
+        try:
+            packed = self._encode(value)
+        except CODING_ERRORS as error:
+            raise InvalidArgument(f"the value does not have the declared type: {error}") from None
+        if len(packed) > OBJECT_VALUE_BYTES_MAX:
+            raise InvalidArgument(
+                f"the value has {len(packed)} bytes, {OBJECT_VALUE_BYTES_MAX} are allowed: "
+                "keep large values elsewhere"
+            )
+        return packed
+
+    def _encode(self, value: V) -> bytes:
+        if self._shape.has_models:
+            models = _Models()
+            packed = msgspec.msgpack.encode(value, enc_hook=models.store)
+            if not models.needs_images and len(packed) <= OBJECT_VALUE_BYTES_MAX:
+                decode = msgspec.msgpack.Decoder(self._annotation, dec_hook=models.check).decode
+                return self._with_offsets(value, packed, decode(packed), models.store, decode)
+        return self._with_offsets(value, *self._shape.send(value), encode_model, self._shape.decode)
+
+    def _with_offsets(self, value: V, packed: bytes, decoded: V, hook: Any, decode: Any) -> bytes:
+        """Return `packed`, but with the datetimes as text, if that keeps their offsets.
+
+        All releases read that as a datetime, though only where it is annotated as one.
+        """
+        if self._shape.has_times and TIMESTAMP.search(packed):
+            with contextlib.suppress(*CODING_ERRORS):
+                binary = bytes, bytearray, memoryview
+                spelled = encode(msgspec.to_builtins(value, builtin_types=binary, enc_hook=hook))
+                found, fits = decode(spelled), len(spelled) <= OBJECT_VALUE_BYTES_MAX
+                is_better = fits and canonical(found) != canonical(decoded)
+                if is_better and self._shape.encode(found) == self._shape.encode(decoded):
+                    return spelled
+        return packed
+
+    def unpack(self, packed: bytes, where: object) -> V:
+        """Decode a value. Raises UndecodableValue if a client has stored another type."""
+        try:
+            return cast("V", self._read(packed))
+        except Exception as error:  # noqa: BLE001 - the type's own code may raise anything
+            failure = UndecodableValue(f"the value of {where!r} has another type: {error}")
+            failure.packed = packed
+            raise failure from None

@@ -1,0 +1,222 @@
+"""A dict or queue stores a model as validated JSON, and reads it through the reader's model."""
+
+import hashlib
+import threading
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Annotated, Any
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
+
+import msgspec
+import pytest
+from pydantic import (
+    AfterValidator,
+    AliasPath,
+    Base64Str,
+    BaseModel,
+    BeforeValidator,
+    Field,
+    FutureDatetime,
+    Json,
+    PlainSerializer,
+    PrivateAttr,
+    SecretStr,
+    create_model,
+    model_validator,
+)
+
+from rafterd.objects import InvalidArgument
+from rafterd.objects.shapes import Shape
+from rafterd.objects.values import Values
+
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
+
+
+def stored(model, reader=None):
+    return Values(reader or type(model)).unpack(Values(type(model)).pack(model), "key")
+
+
+def day_of(text):
+    return date(*map(int, text.split("/")))
+
+
+def hashed(text):
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+class Address(BaseModel):
+    city: str
+    floor: int = 0
+
+
+class Account(BaseModel):
+    balance: int = Field(default=10, ge=0, alias="balanceCents")
+    address: Address | None = None
+
+
+AWKWARD = {
+    "nothing": (int, 1),
+    "secret": (Annotated[SecretStr, Field(min_length=12)], "a long password"),
+    "secrets": (dict[str, list[SecretStr]], {"a": ["b"]}),
+    "excluded": (Annotated[int, Field(exclude=True)], 1),
+    "output alias": (Annotated[int, Field(serialization_alias="other")], 1),
+    "divided": (Annotated[int, AfterValidator(lambda n: n // 100)], 500),
+    "hashed": (Annotated[str, Field(max_length=9), AfterValidator(hashed)], "tulip"),
+    "parsed": (Annotated[date, BeforeValidator(day_of)], "2030/1/2"),
+    "printed": (Annotated[date, PlainSerializer(lambda day: f"{day:%d %b}")], date(2030, 1, 2)),
+    "rounded": (Annotated[float, PlainSerializer(lambda n: round(n))], 1.5),
+    "zone": (datetime, datetime(2030, 1, 1, tzinfo=ZoneInfo("Asia/Tokyo"))),
+    "binary": (bytes, b"\xff"),
+    "infinite": (float, float("inf")),
+    "encoded": (tuple[Base64Str, Json[list[int]], SecretStr], ("YQ==", "[1]", "a")),
+    "any": (Any, (1, {2})),
+}
+
+
+@pytest.fixture(params=AWKWARD)
+def account(request):
+    """An account with a further field, which its JSON does not give back."""
+    kind, value = AWKWARD[request.param]
+    return create_model("Awkward", __base__=Account, more=(kind, ...))(more=value)
+
+
+@pytest.mark.parametrize("balance", [-490, "many"])
+def test_an_invalid_assignment_is_refused(account, balance):
+    found = stored(account)
+    assert (repr(found), found, found.model_fields_set) == (repr(account), account, {"more"})
+    found.balance = balance
+    with pytest.raises(InvalidArgument, match="balanceCents: Input should be"):
+        stored(found)
+
+
+def test_an_assigned_value_gets_the_type_of_its_field(account):
+    found = stored(account.model_copy(update={"address": {"city": "Oslo"}, "balance": "5"}))
+    assert (found.address, found.balance, found.more) == (Address(city="Oslo"), 5, account.more)
+
+
+def test_a_reader_follows_aliases_and_runs_its_migrations(account):
+    class Later(BaseModel):
+        amount: int = Field(default=0, alias="balanceCents")
+
+        @model_validator(mode="before")
+        @classmethod
+        def migrate(cls, data):
+            return data | {"balanceCents": 100 * data["balanceCents"]}
+
+    field = type(account).model_fields["more"]
+    later = create_model("Later", __base__=Later, more=(field.annotation, field))
+    outer = create_model("Outer", inner=(list[type(account)], ...))(inner=[account])
+    (found,) = stored(outer, create_model("Outer", inner=(list[later], ...))).inner
+    assert (found.amount, found.more, found.model_fields_set) == (1000, account.more, {"more"})
+
+
+def test_release_6_reads_the_same_values_and_the_reverse(account):
+    old, new = Shape(type(account), "the exact form"), Values(type(account))
+    assert vars(old.read(new.pack(account))) == vars(account)
+    assert new.unpack(old.encode(account), "key") == account
+
+
+def test_a_value_of_release_6_follows_a_renamed_field():
+    packed = Shape(Account, "the exact form").encode(Account(balanceCents=500))
+    for default in 0, ...:
+        later = create_model("Later", amount=(int, Field(default, alias="balanceCents")))
+        assert Values(later).unpack(packed, "key").amount == 500
+
+
+class Order(BaseModel):
+    id: UUID = Field(default_factory=uuid4)
+    at: datetime = PAST
+    price: Decimal = Decimal("1.10")
+    weight: float = 0
+    tags: set[str] = {"a", "b"}
+    stops: dict[int, list[Address]] = {}
+    _lock: Any = PrivateAttr(default_factory=threading.Lock)
+
+
+@pytest.mark.parametrize(
+    "model", [Account(), Address(city=""), Order(), Order(stops={1: [Address(city="Å")] * 50})]
+)
+def test_an_ordinary_model_takes_little_more_than_its_json(model):
+    packed, text = Values(type(model)).pack(model), model.model_dump_json(by_alias=True)
+    assert msgspec.msgpack.decode(packed).rstrip() == text
+    assert len(packed) <= 1.3 * len(text)
+    assert stored(model).model_dump(exclude_unset=True) == model.model_dump(exclude_unset=True)
+
+
+def test_what_has_become_invalid_can_be_written_back_but_not_made_worse():
+    earlier = create_model("Earlier", at=(datetime, PAST), seats=(int, 8), note=(str, ""))
+    later = create_model(
+        "Later", __base__=earlier, at=(FutureDatetime, ...), seats=(int, Field(le=4))
+    )
+    found = stored(stored(earlier(), later).model_copy(update={"note": "late"}))
+    assert (found.at, found.seats, found.note) == (PAST, 8, "late")
+    found.seats = 9
+    with pytest.raises(InvalidArgument, match="seats"):
+        stored(found)
+
+
+def test_an_assigned_text_is_normalized():
+    user = create_model("User", mail=(Annotated[str, AfterValidator(str.lower)], ""))()
+    assert stored(user.model_copy(update={"mail": "Ann"})).mail == "ann"
+
+
+def test_the_factory_of_an_attribute_outside_the_json_does_not_replace_it():
+    days = [1]
+
+    class Dated(BaseModel):
+        day: int = Field(default_factory=lambda: days[-1], exclude=True)
+        _day: int = PrivateAttr(default_factory=lambda: days[-1])
+
+    packed = Values(Dated).pack(model := Dated())
+    days.append(2)
+    assert Values(Dated).unpack(packed, "key") == model
+
+
+class Span(BaseModel):
+    first: int = 0
+    last: int = 0
+    _owner: str = ""
+
+    @model_validator(mode="after")
+    def check(self):
+        if self.first > self.last:
+            raise ValueError("it ends too early")
+        return self
+
+
+def test_a_private_attribute_arrives_and_the_validator_of_the_model_refuses():
+    span = Span()
+    span._owner = "ann"
+    assert stored(span)._owner == "ann"
+    span.first = 1
+    with pytest.raises(InvalidArgument, match="ends too early"):
+        stored(span)
+
+
+@pytest.mark.parametrize(
+    ("field", "data"),
+    [
+        ((str, None), {}),
+        ((Annotated[date, Field(strict=True), BeforeValidator(lambda day: day)], date.min), {}),
+        ((str, Field(default="", min_length=1)), {}),
+        ((int, Field(validation_alias=AliasPath("a", 0))), {"a": [1]}),
+        ((Annotated[list[str], BeforeValidator(str.split)], ...), {"more": "a b"}),
+        ((Annotated[str, AfterValidator(str.split)], ...), {"more": "a b"}),
+    ],
+)
+@pytest.mark.filterwarnings("ignore:Pydantic serializer")
+def test_a_model_that_would_refuse_its_own_output_is_accepted(field, data):
+    model = create_model("Odd", __base__=Account, more=field)(**data)
+    assert stored(model) == model
+    with pytest.raises(InvalidArgument, match="balanceCents"):
+        stored(model.model_copy(update={"balance": -1}))
+
+
+def test_a_subclass_is_read_as_the_declared_class_and_another_class_is_refused():
+    flat, values = create_model("Flat", __base__=Address, door=(int, 1))(city="a"), Values(Address)
+    assert values.unpack(values.pack(flat), "key") == Address(city="a")
+    assert stored(Account(address=flat)).address == Address(city="a")
+    for wrong in Account(), "{}", 1, {"city": "a"}, b"{}\n \t \t":
+        with pytest.raises(InvalidArgument):
+            values.pack(wrong)
