@@ -10,7 +10,8 @@ from typing import Any, Generic, TypeVar
 
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.errors import GroupError
-from rafterd.objects.dict_commits import DictState2
+from rafterd.objects.contention import Contention
+from rafterd.objects.dict_commits import Check, DictState2, Write
 from rafterd.objects.dict_state import DictState, Event, Position
 from rafterd.objects.errors import InvalidArgument, UndecodableValue, Unsupported
 from rafterd.objects.link import RETRY_SECONDS, Link
@@ -20,6 +21,7 @@ from rafterd.objects.values import Values
 logger = logging.getLogger(f"rafter.{__name__}")
 
 V = TypeVar("V")
+W = TypeVar("W")
 
 
 @dataclass(frozen=True)
@@ -46,13 +48,28 @@ class Listing(dict[str, V]):
     """The entries that are left out because they have another type, with their encodings."""
 
 
+def check_ttl(ttl: float | None, keep_ttl: bool) -> bool:
+    """Return `keep_ttl`. Raises InvalidArgument if there is a `ttl` too."""
+    if keep_ttl and ttl is not None:
+        raise InvalidArgument("pass either `ttl` or `keep_ttl`")
+    return keep_ttl
+
+
 class DictClient(Generic[V]):
     """Encodes the values of a dict, where None stands for an absent key, and makes its calls."""
 
     def __init__(self, link: Link, values: type[V], timeout: float) -> None:
         self.link = link
         self.timeout = timeout
+        self.contention = Contention()
         self._values = Values(values)
+        self._others: dict[object, DictClient[Any]] = {}
+
+    def of(self, values: type[W]) -> DictClient[W]:
+        """Return a client of the same dict for another type."""
+        if values not in self._others:
+            self._others[values] = DictClient(self.link, values, self.timeout)
+        return self._others[values]
 
     def pack(self, value: V | None) -> bytes | None:
         return None if value is None else self._values.pack(value)
@@ -72,18 +89,31 @@ class DictClient(Generic[V]):
     async def get(self, key: str) -> V | None:
         return self.unpack(key, await self.link.call(DictState.get, key))
 
-    async def set(self, key: str, value: V, ttl: float | None) -> int:
-        return await self.link.call(DictState.set, key, self.pack_present(value), ttl)
+    async def set(self, key: str, value: V, ttl: float | None, keep_ttl: bool) -> int:
+        packed = self.pack_present(value)
+        if not check_ttl(ttl, keep_ttl):
+            return await self.link.call(DictState.set, key, packed, ttl)
+        return (
+            await self.link.call(DictState2.commit_keeping, [], [Write(key, packed)], None, [0])
+        )[1]
 
     async def compare_and_set(
-        self, key: str, expected: V | None, value: V | None, ttl: float | None
+        self, key: str, expected: V | None, value: V | None, ttl: float | None, keep_ttl: bool
     ) -> bool:
         guess, packed = self.pack(expected), self.pack(value)
-        while (found := await self.link.call(DictState.swap, key, guess, packed, ttl)) != guess:
+        while (found := await self._swap(Write(key, packed, ttl), guess, keep_ttl)) != guess:
             if not self.are_equal(key, guess, found):
                 return False
             guess = found
         return True
+
+    async def _swap(self, write: Write, expected: bytes | None, keep_ttl: bool) -> bytes | None:
+        key, value, ttl = write
+        if not check_ttl(ttl, keep_ttl) or expected is None:
+            return await self.link.call(DictState.swap, key, expected, value, ttl)
+        checks = [Check(key, False, 1, value=expected)]
+        outcome, _ = await self.link.call(DictState2.commit_keeping, checks, [write], None, [0])
+        return expected if outcome.failed is None else outcome.found
 
     async def items(self, prefix: str) -> Listing[V]:
         return self.listing(*await self.packed_items(prefix))
@@ -106,7 +136,9 @@ class DictClient(Generic[V]):
             await self.link.call(DictState.position, *position)
         return positions[-1], found
 
-    def listing(self, position: Position, found: dict[str, bytes | None]) -> Listing[V]:
+    def listing(
+        self, position: Position, found: dict[str, bytes | None], *, is_strict: bool = False
+    ) -> Listing[V]:
         listing: Listing[V] = Listing()
         listing.revision, listing.undecodable = position[0], {}
         for key in sorted(found):
@@ -114,6 +146,8 @@ class DictClient(Generic[V]):
                 try:
                     listing[key] = self._values.unpack(packed, key)
                 except UndecodableValue as error:
+                    if is_strict:
+                        raise
                     if not listing.undecodable:
                         logger.warning(LogEvent("value not decoded", error=error))
                     listing.undecodable[key] = packed

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import bisect
 import math
+from collections.abc import Collection
 from itertools import repeat
+from time import time as wall_seconds
 from typing import Final, NamedTuple
 
 import rafterd.objects.deadlines as deadlines
@@ -106,6 +108,25 @@ class DictState2(DictState):
         self, checks: list[Check], writes: list[Write], receipt: Receipt | None = None
     ) -> Outcome:
         """Apply the writes in order, if all checks are met and the receipt's key is new."""
+        return self._commit(checks, writes, receipt, ())
+
+    @command(raises=(InvalidArgument, NotExecuted), rollback=False)
+    def commit_keeping(
+        self, checks: list[Check], writes: list[Write], receipt: Receipt | None, kept: list[int]
+    ) -> tuple[Outcome, int]:
+        """Do as `commit`, and add the revision. The writes at the indexes `kept` keep their TTLs.
+
+        0.6.0 lacks this command, so it is sent only for such writes.
+        """
+        return self._commit(checks, writes, receipt, {*kept}), self.last_revision
+
+    def _commit(
+        self,
+        checks: list[Check],
+        writes: list[Write],
+        receipt: Receipt | None,
+        kept: Collection[int],
+    ) -> Outcome:
         check_limits(checks, writes)
         if receipt is not None and receipt.key in self.receipts:
             return Outcome(remembered=self.receipts[receipt.key])
@@ -119,9 +140,12 @@ class DictState2(DictState):
         for write in writes:
             self._expire_key(write.key)
         before = self.last_revision
-        for key, value, ttl in writes:
+        for index, (key, value, ttl) in enumerate(writes):
             if value is None:
                 self.delete(key)
+            elif index in kept and key in self.entries:
+                self.entries[key] = value, self.entries[key][1]
+                self._record(key, value, is_expired=False)
             else:
                 self._store(key, value, ttl, expirations_max=0)
         self.continued.update(dict.fromkeys(range(before + 1, self.last_revision)))
@@ -142,6 +166,13 @@ class DictState2(DictState):
             if (size := size + len(value or b"")) >= PAGE_BYTES_MAX:
                 break
         return self.position(self.last_revision), values
+
+    @query
+    def ttl(self, key: Name) -> float | None:
+        """Return the seconds that a key has left. The log's time stands still in an idle group."""
+        if self.get(key) is None:
+            return None
+        return max(0.0, self.entries[key][1] - max(now(), wall_seconds()))
 
     @query
     def remembered(self, key: Name) -> bytes | None:

@@ -40,19 +40,34 @@ class Dict(Generic[V]):
         """Return a key's value, or None."""
         return await self._client.get(key)
 
-    async def set(self, key: str, value: V, *, ttl: float | None = None) -> int:
-        """Store a value, for `ttl` seconds or without expiry. Return the change's revision."""
-        return await self._client.set(key, value, ttl)
+    async def set(
+        self, key: str, value: V, *, ttl: float | None = None, keep_ttl: bool = False
+    ) -> int:
+        """Store a value, for `ttl` seconds or without expiry. Return the change's revision.
+
+        With `keep_ttl`, a key that exists expires when it would have.
+        """
+        return await self._client.set(key, value, ttl, keep_ttl)
+
+    async def ttl(self, key: str) -> float | None:
+        """Return the seconds until a key expires: `math.inf` for never, None if it is absent."""
+        return await self._client.link.call(DictState2.ttl, key)
 
     async def delete(self, key: str) -> bool:
         """Remove a key, and return whether it existed."""
         return await self._client.link.call(DictState.delete, key)
 
     async def compare_and_set(
-        self, key: str, expected: V | None, value: V | None, *, ttl: float | None = None
+        self,
+        key: str,
+        expected: V | None,
+        value: V | None,
+        *,
+        ttl: float | None = None,
+        keep_ttl: bool = False,
     ) -> bool:
         """Store `value` if the key has `expected`, and return whether it had. None means absent."""
-        return await self._client.compare_and_set(key, expected, value, ttl)
+        return await self._client.compare_and_set(key, expected, value, ttl, keep_ttl)
 
     async def transact(
         self,
@@ -124,16 +139,25 @@ class SyncDict(Generic[V]):
     def get(self, key: str) -> V | None:
         return finish(self._client.get(key))
 
-    def set(self, key: str, value: V, *, ttl: float | None = None) -> int:
-        return finish(self._client.set(key, value, ttl))
+    def set(self, key: str, value: V, *, ttl: float | None = None, keep_ttl: bool = False) -> int:
+        return finish(self._client.set(key, value, ttl, keep_ttl))
+
+    def ttl(self, key: str) -> float | None:
+        return finish(self._client.link.call(DictState2.ttl, key))
 
     def delete(self, key: str) -> bool:
         return finish(self._client.link.call(DictState.delete, key))
 
     def compare_and_set(
-        self, key: str, expected: V | None, value: V | None, *, ttl: float | None = None
+        self,
+        key: str,
+        expected: V | None,
+        value: V | None,
+        *,
+        ttl: float | None = None,
+        keep_ttl: bool = False,
     ) -> bool:
-        return finish(self._client.compare_and_set(key, expected, value, ttl))
+        return finish(self._client.compare_and_set(key, expected, value, ttl, keep_ttl))
 
     def transact(
         self,

@@ -8,23 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import os
+import math
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from rafterd.objects.dict_client import DictClient, Listing
+from rafterd.objects.dict_client import DictClient, Listing, check_ttl
 from rafterd.objects.dict_commits import Check, DictState2, Outcome, Receipt, Write, check_limits
 from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument
 from rafterd.objects.link import Deadline, finish
 from rafterd.objects.values import Values
 
 V = TypeVar("V")
+W = TypeVar("W")
 V_co = TypeVar("V_co", covariant=True)
 
 IDEMPOTENCY_SECONDS: Final = 600.0
-BACKOFF_SECONDS_MAX: Final = 1.0
 _PLAIN: Final = Values(object)
 
 
@@ -55,11 +55,12 @@ class Prefix:
 
 @dataclass(frozen=True)
 class Put(Generic[V_co]):
-    """Stores a value, for `ttl` seconds or without expiry."""
+    """Stores a value, for `ttl` seconds or without expiry. `keep_ttl` keeps the key's expiry."""
 
     key: str
     value: V_co
     ttl: float | None = None
+    keep_ttl: bool = False
 
 
 @dataclass(frozen=True)
@@ -88,7 +89,8 @@ def _check_of(client: DictClient[V], condition: object) -> Check:
 
 def _write_of(client: DictClient[V], write: object) -> Write:
     match write:
-        case Put(str(key), value, ttl):
+        case Put(str(key), value, ttl, keep_ttl):
+            check_ttl(ttl, keep_ttl)
             return Write(key, client.pack_present(value), ttl)
         case Delete(str(key)):
             return Write(key, None)
@@ -126,9 +128,15 @@ class Idempotency:
 
 
 async def _send(
-    client: DictClient[V], checks: list[Check], writes: list[Write], receipt: Receipt | None
+    client: DictClient[V],
+    checks: list[Check],
+    writes: list[Write],
+    receipt: Receipt | None,
+    kept: list[int],
 ) -> Outcome:
     check_limits(checks, writes)
+    if kept:
+        return (await client.link.call(DictState2.commit_keeping, checks, writes, receipt, kept))[0]
     return await client.link.call(DictState2.commit, checks, writes, receipt)
 
 
@@ -136,10 +144,11 @@ async def commit_if(
     client: DictClient[V], conditions: Conditions[V], writes: Writes[V], once: Idempotency
 ) -> bool:
     """Implement `Dict.commit`."""
-    checks = [_check_of(client, each) for each in conditions]
+    checks, writes = [_check_of(client, each) for each in conditions], [*writes]
+    kept = [at for at, each in enumerate(writes) if isinstance(each, Put) and each.keep_ttl]
     packed, receipt = [_write_of(client, each) for each in writes], once.receipt(None)
     while True:
-        failed, found, _ = await _send(client, checks, packed, receipt)
+        failed, found, _ = await _send(client, checks, packed, receipt, kept)
         if failed is None:
             return True
         check = checks[failed]
@@ -148,12 +157,16 @@ async def commit_if(
         checks[failed] = check._replace(value=found)
 
 
-class _Attempt(Generic[V]):
+class _Attempt:
     """One run of a transaction's function."""
 
-    def __init__(self, client: DictClient[V]) -> None:
+    def __init__(self, client: DictClient[Any], rest_seconds_max: float) -> None:
+        self.began = time.monotonic()
+        self._rest_seconds_max = rest_seconds_max
         self.checks: list[Check] = []
         self.writes: dict[str, Write] = {}
+        self._kept: set[str] = set()
+        """The written keys that keep their stored TTLs."""
         self.conflict: str | None = None
         """The key or prefix that has changed since it was read."""
         self.has_ended = False
@@ -161,22 +174,57 @@ class _Attempt(Generic[V]):
         self._seen: dict[str, bytes | None] = {}
         self._reading = asyncio.Lock()  # concurrent reads would not check each other
 
-    def write(self, write: Put[V] | Delete) -> None:
+    def write(self, write: Write, keep_ttl: bool = False) -> None:
         self._check_running()
-        self.writes[write.key] = _write_of(self._client, write)
+        if not keep_ttl:
+            self._kept.discard(write.key)
+        elif write.key in self.writes:
+            write = write._replace(ttl=self.writes[write.key].ttl)
+        else:
+            self._kept.add(write.key)
+        self.writes[write.key] = write
 
-    async def get_many(self, keys: tuple[str, ...]) -> list[V | None]:
+    async def commit(self, receipt: Receipt | None) -> Outcome:
+        kept = [at for at, key in enumerate(self.writes) if key in self._kept]
+        began = time.monotonic()
+        outcome = await _send(self._client, self.checks, [*self.writes.values()], receipt, kept)
+        if outcome.failed is None:
+            self._client.contention.won(
+                (each.key for each in self.checks), time.monotonic() - began
+            )
+        return outcome
+
+    async def _let_losers_pass(self, keys: list[str]) -> None:
+        if seconds := min(self._client.contention.rest_seconds(keys), self._rest_seconds_max):
+            self.began, self._rest_seconds_max = self.began + seconds, 0.0
+            await self._client.link.sleep(seconds)
+
+    async def ttl(self, key: str) -> float | None:
+        async with self._reading:
+            self._check_running()
+            if (write := self.writes.get(key)) and key not in self._kept:
+                return None if write.value is None else write.ttl or math.inf
+            if key not in self._seen:
+                await self._read([key])
+            if self._seen[key] is None:
+                return math.inf if write else None
+            seconds = await self._client.link.call(DictState2.ttl, key)
+            await self._read([])
+            return seconds
+
+    async def get_many(self, client: DictClient[V], keys: tuple[str, ...]) -> list[V | None]:
         async with self._reading:
             self._check_running()
             seen, writes = self._seen, self.writes
             while unread := [*{key: None for key in keys if key not in seen and key not in writes}]:
                 await self._read(unread)
-        unpack = self._client.unpack
+        unpack = client.unpack
         return [unpack(key, writes[key].value if key in writes else seen[key]) for key in keys]
 
-    async def items(self, prefix: str) -> Listing[V]:
+    async def items(self, client: DictClient[V], prefix: str) -> Listing[V]:
         async with self._reading:
             self._check_running()
+            await self._let_losers_pass([prefix])
             try:
                 position, found = await self._client.packed_items(prefix)
             except HistoryLost:
@@ -186,9 +234,10 @@ class _Attempt(Generic[V]):
             await self._read([])
             self._seen |= found
         found |= {key: each.value for key, each in self.writes.items() if key.startswith(prefix)}
-        return self._client.listing(position, found)
+        return client.listing(position, found, is_strict=True)
 
     async def _read(self, keys: list[str]) -> None:
+        await self._let_losers_pass(keys)
         answer = await self._client.link.call(DictState2.read, self.checks, keys)
         self._check_running()
         if isinstance(answer, int):
@@ -210,45 +259,63 @@ class _Attempt(Generic[V]):
 
 
 class _Writing(Generic[V]):
-    def __init__(self, attempt: _Attempt[V]) -> None:
+    def __init__(self, attempt: _Attempt, client: DictClient[V] | None = None) -> None:
         self._attempt = attempt
+        self._client: DictClient[V] = client or attempt._client
 
-    def set(self, key: str, value: V, *, ttl: float | None = None) -> None:
-        """Store a value at the commit, for `ttl` seconds from then or without expiry."""
-        self._attempt.write(Put(key, value, ttl))
+    def set(self, key: str, value: V, *, ttl: float | None = None, keep_ttl: bool = False) -> None:
+        """Store a value at the commit, as `Dict.set` does. A `ttl` counts from then."""
+        self._attempt.write(_write_of(self._client, Put(key, value, ttl, keep_ttl)), keep_ttl)
 
     def delete(self, key: str) -> None:
         """Remove a key at the commit, if it exists."""
-        self._attempt.write(Delete(key))
+        self._attempt.write(_write_of(self._client, Delete(key)))
 
 
 class Transaction(_Writing[V]):
-    """What the function of `Dict.transact` gets. Its reads see one state, and its own writes."""
+    """What the function of `Dict.transact` gets. Its reads see one state, and its own writes.
+
+    They raise UndecodableValue for a value of another type.
+    """
+
+    def of(self, values: type[W]) -> Transaction[W]:
+        """Return the same transaction for keys whose values have another type."""
+        return Transaction(self._attempt, self._client.of(values))
 
     async def get(self, key: str) -> V | None:
         """Return a key's value, or None."""
-        return (await self._attempt.get_many((key,)))[0]
+        return (await self.get_many(key))[0]
 
     async def get_many(self, *keys: str) -> list[V | None]:
         """Return the values of several keys, with one request for each MiB."""
-        return await self._attempt.get_many(keys)
+        return await self._attempt.get_many(self._client, keys)
 
     async def items(self, prefix: str = "") -> Listing[V]:
         """Return the entries whose keys have a prefix. A new key there is a conflict too."""
-        return await self._attempt.items(prefix)
+        return await self._attempt.items(self._client, prefix)
+
+    async def ttl(self, key: str) -> float | None:
+        """Do as `Dict.ttl`. It counts as a read of the key."""
+        return await self._attempt.ttl(key)
 
 
 class SyncTransaction(_Writing[V]):
     """The `Transaction` of a `SyncDict`. Its reads block. Use it in one thread."""
 
+    def of(self, values: type[W]) -> SyncTransaction[W]:
+        return SyncTransaction(self._attempt, self._client.of(values))
+
     def get(self, key: str) -> V | None:
         return self.get_many(key)[0]
 
     def get_many(self, *keys: str) -> list[V | None]:
-        return finish(self._attempt.get_many(keys))
+        return finish(self._attempt.get_many(self._client, keys))
 
     def items(self, prefix: str = "") -> Listing[V]:
-        return finish(self._attempt.items(prefix))
+        return finish(self._attempt.items(self._client, prefix))
+
+    def ttl(self, key: str) -> float | None:
+        return finish(self._attempt.ttl(key))
 
 
 async def run_transaction(
@@ -256,10 +323,10 @@ async def run_transaction(
 ) -> Any:
     """Implement `Dict.transact`."""
     seconds = client.timeout if timeout is None else timeout
-    deadline, backoff, attempts = Deadline(seconds), 0.0, 0
+    deadline, attempts = Deadline(seconds), 0
     remembered = await _remembered(client, once)
     while remembered is None:
-        attempt, began = _Attempt(client), time.monotonic()
+        attempt = _Attempt(client, 0.0 if attempts else deadline.left / 4)
         try:
             result = await _call(function, attempt, client.link.is_blocking)
         except Exception:
@@ -269,9 +336,9 @@ async def run_transaction(
                 raise
         else:
             if attempt.conflict is None:
-                writes, receipt, failed = [*attempt.writes.values()], once.receipt(result), None
-                if writes or receipt:
-                    failed, _, remembered = await _send(client, attempt.checks, writes, receipt)
+                receipt, failed = once.receipt(result), None
+                if attempt.writes or receipt:
+                    failed, _, remembered = await attempt.commit(receipt)
                 if failed is not None:
                     attempt.conflict = attempt.checks[failed].key
                 elif remembered is None:
@@ -284,9 +351,8 @@ async def run_transaction(
                     f"{seconds} s, last on {attempt.conflict!r}: try again, or allow a longer "
                     "timeout"
                 )
-            backoff = min(2 * max(backoff, time.monotonic() - began), BACKOFF_SECONDS_MAX)
-            # Not `random`, which the application may have seeded alike in all its processes.
-            await client.link.sleep(min(backoff, deadline.left) * os.urandom(1)[0] / 255)
+            pause = client.contention.lost(attempt.conflict, time.monotonic() - attempt.began)
+            await client.link.sleep(min(pause, deadline.left))
     return once.result(remembered)
 
 
@@ -294,7 +360,7 @@ async def _remembered(client: DictClient[V], once: Idempotency) -> bytes | None:
     return None if once.key is None else await client.link.call(DictState2.remembered, once.key)
 
 
-async def _call(function: Callable[[Any], Any], attempt: _Attempt[V], is_blocking: bool) -> Any:
+async def _call(function: Callable[[Any], Any], attempt: _Attempt, is_blocking: bool) -> Any:
     try:
         result = function(SyncTransaction(attempt) if is_blocking else Transaction(attempt))
         if not inspect.isawaitable(result):

@@ -3,6 +3,9 @@
 import asyncio
 import contextlib
 import cProfile
+import math
+import os
+import time
 from itertools import islice
 from types import SimpleNamespace
 from typing import assert_type
@@ -25,6 +28,7 @@ from rafterd.objects import (
     SyncDict,
     Transaction,
     Unchanged,
+    UndecodableValue,
     Unsupported,
     deadlines,
     dict_commits,
@@ -37,6 +41,8 @@ from tests.daemon.objects.kit import Account, Replica, create, restored
 async def mypy_checks_the_calls(values: Dict[int], blocking: SyncDict[int]) -> None:
     async def read(tx: Transaction[int]) -> str:
         tx.set("a", "1")  # type: ignore[arg-type]
+        tx.of(Account).set("a", 1)  # type: ignore[arg-type]
+        assert_type(await tx.of(Account).get("a"), Account | None)
         return str(await tx.get("a"))
 
     assert_type(await values.transact(read), str)
@@ -258,6 +264,92 @@ def test_misuse_is_refused_before_anything_is_logged(group, values):
     with pytest.raises(RuntimeError, match="has ended"):
         values.transact(lambda tx: tx).set("a", 1)
     assert len(group.log) == count
+
+
+def test_one_transaction_has_several_types_and_overlooks_no_value(group, values):
+    def open_account(tx):
+        tx.of(Account).set("ann", Account(move(tx), set()))
+        return tx.of(Account).items("an")
+
+    assert values.transact(open_account) == {"ann": Account(0, set())}
+    assert (values.get("b"), SyncDict(group, Account).get("ann").balance) == (10, 0)
+    for read in lambda tx: tx.items(), lambda tx: tx.get("ann"):
+        with pytest.raises(UndecodableValue, match="'ann'"):
+            values.transact(read)
+    with pytest.raises(InvalidArgument):
+        values.transact(lambda tx: tx.of(Account).set("ann", 1))
+
+
+@pytest.mark.parametrize(
+    "rewrite",
+    [
+        lambda values, key: values.set(key, 2, keep_ttl=True),
+        lambda values, key: values.compare_and_set(key, values.get(key), 2, keep_ttl=True),
+        lambda values, key: values.commit([], iter([Delete("b"), Put(key, 2, keep_ttl=True)])),
+        lambda values, key: values.transact(lambda tx: tx.set(key, 2, keep_ttl=True)),
+    ],
+)
+def test_a_ttl_can_be_read_and_kept(group, values, rewrite):
+    group.now = 2.0**33  # ahead of the clock
+    values.set("t", 1, ttl=9)
+    group.now += 4
+    for key in "tac":
+        rewrite(values, key)
+    assert not values.compare_and_set("t", 1, 3, keep_ttl=True)
+    assert [*map(values.get, "tac"), *map(values.ttl, "tacd")] == [
+        2,
+        2,
+        2,
+        5,
+        *[math.inf] * 2,
+        None,
+    ]
+    group.now += 5
+    group.settle()
+    assert values.ttl("t") is values.get("t") is None
+    with pytest.raises(InvalidArgument, match="either"):
+        values.set("t", 1, ttl=1, keep_ttl=True)
+
+
+def test_a_ttl_falls_in_an_idle_group(group, values):
+    group.now = time.time() - 1000
+    values.set("t", 1, ttl=5000)
+    assert 0 < values.ttl("t") <= 4000
+
+
+def test_a_transaction_sees_its_own_ttls_and_conflicts_on_those_that_it_read(group, values):
+    group.now = 2.0**33
+    values.commit([], [Put(key, 1, ttl=9) for key in "tuv"])
+
+    def function(tx):
+        tx.set("u", 1, ttl=3)
+        tx.delete("v")
+        for key in "tuvw":
+            tx.set(key, 2, keep_ttl=True)
+        return [*map(tx.ttl, "tuvwx")]
+
+    expected = [9, 3, math.inf, math.inf, None]
+    assert values.transact(function) == [*map(values.ttl, "tuvwx")] == expected
+    with pytest.raises(Conflict):
+        values.transact(lambda tx: (tx.ttl("t"), values.set("t", 2), tx.delete("a")), timeout=0)
+
+
+def test_a_loser_waits_no_longer_with_age_and_a_winner_lets_others_pass(group, values, monkeypatch):
+    pauses, commits = [], group.log
+    monkeypatch.setattr(time, "monotonic", lambda: len(commits) / 1024 + sum(pauses))
+    monkeypatch.setattr(time, "sleep", pauses.append)
+    monkeypatch.setattr(os, "urandom", lambda count: b"\xff" * count)
+
+    def function(tx):
+        tx.set("a", tx.get("a") + 1)
+        if len(pauses) < 20:
+            values.set("a", 0)
+
+    values.transact(function)
+    values.transact(lambda tx: tx.get("b"))
+    assert pauses == pauses[:1] * 20
+    values.transact(function)
+    assert len(pauses) == 21
 
 
 def test_large_values_are_read_in_parts(group):
