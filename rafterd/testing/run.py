@@ -171,7 +171,8 @@ class Run:
                 await group.wait_for([], lambda answer: answer[0], timeout=PLANNING_SECONDS)
         while self._proposed < COMMANDS and host.node <= self._nodes:
             await asyncio.sleep(world.draw.uniform(*CLIENT_SECONDS))
-            calls = [self._ask(host, group)] if world.chance(QUESTION_CHANCE) else []
+            asks = (self._ask, self._read_locally) if world.chance(QUESTION_CHANCE) else ()
+            calls = [each(host, group) for each in asks]
             for _ in range(world.draw.randint(1, AT_ONCE_MAX)):
                 self._proposed += 1
                 calls.append(self._propose(host, group, self._proposed))
@@ -210,6 +211,13 @@ class Run:
             self._found(
                 Finding(f"{host.name} gave an answer without command {seen}, which was done before")
             )
+
+    async def _read_locally(self, host: Host, group: Group) -> None:
+        executed = len(self._ledger.commands)  # on any replica, so a local read may have seen them
+        with contextlib.suppress(NotExecuted):
+            await group.catch_up(timeout=CALL_SECONDS)
+            if host.machine is not None and host.machine.position < executed:
+                self._found(Finding(f"{host.name} has caught up without command {executed}"))
 
     def _completed(self, operation: Operation, outcome: Outcome, answer: object = None) -> None:
         operation.completed = self._world.now

@@ -156,6 +156,10 @@ class AsyncClientGroup(RemoteGroup):
         )
         return cast("Result", await call)
 
+    async def catch_up(self, *, timeout: float = 5.0) -> None:
+        """See `Group.catch_up`."""
+        await self._client._request(object, "catch_up", self, timeout=timeout)
+
     async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
         """See `Group.read`."""
         call = self._client._request(

@@ -72,6 +72,9 @@ class BlockingGroup(_Caller):
         answer = self._call(object, "read", question=question, stale=stale, timeout=timeout)
         return cast("Result", answer)
 
+    def catch_up(self, *, timeout: float = 5.0) -> None:
+        self._call(object, "catch_up", timeout=timeout)
+
     def while_leading(self, task: Callable[[int, threading.Event], T]) -> T:
         """Call `task(term, lost)` in this thread whenever this node leads the group.
 

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from rafter_core import Membership, ReadDropped
+from rafter_core import Membership
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.outcome import Status, status_of
 from rafterd.library.api.calls import (
@@ -33,6 +33,7 @@ from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
 from rafterd.library.api.machine_thread import ThreadedMachine
 from rafterd.library.api.operations import Operations
+from rafterd.library.api.read_barrier import ReadBarrier, is_caught_up, new_context
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, SessionMachine
 from rafterd.library.api.status import GroupStatus, by_node
@@ -107,6 +108,7 @@ class Group:
     def __init__(self, node: GroupNode, number: int) -> None:
         self._node = node
         self._life = node.lives.of(number)
+        self._barrier = ReadBarrier()
         self.number = number
 
     def __repr__(self) -> str:
@@ -173,6 +175,29 @@ class Group:
             return await self._read_here(packed, timeout)
         result: Result = await self._call([QUERY, packed], timeout, is_write=False)
         return result
+
+    async def catch_up(self, *, timeout: float = 5.0) -> None:
+        """Wait until the local replica has applied all that was committed before this call.
+
+        A read of the local state is then linearizable. Raises NotExecuted if no leader confirms in
+        time or the replica was removed, and GroupFailed on a node without one.
+        """
+        self._node.check_loop()
+        async with in_time(
+            timeout, NotExecuted("the replica has not caught up with a leader in time")
+        ):
+            while creation := self._node.creations.get(self.number):
+                await asyncio.wait([creation])
+            await self._barrier.wait(self._node.runtime, self._member_replica)
+
+    def _member_replica(self, verb: str = "read") -> Replica:
+        replica = self._replica()
+        if self._node.runtime.is_removed(self.number):
+            raise NotExecuted(
+                f"this replica of group {self.number} was removed, and its state is old: "
+                f"{verb} the group on a member"
+            )
+        return replica
 
     def _obstacle_to_reading(self) -> str:
         """Return why a stale read has to wait, or an empty string."""
@@ -353,24 +378,19 @@ class Group:
         """
         self._node.check_loop()
         async with in_time(timeout, NotExecuted("the replica has not caught up in time")):
-            await self._catch_up()
+            await self._catch_up_for_export()
         taken = await self.snapshot(timeout=timeout)
         async with in_time(timeout, NotExecuted("the state was not exported in time")):
             await self._node.export(self.number, Path(path))
         return taken
 
-    async def _catch_up(self) -> None:
+    async def _catch_up_for_export(self) -> None:
         """Wait until the local replica has applied all that is committed now, if that is known."""
         runtime = self._node.runtime
         await Operations(runtime, self.number).hear_peers()
-        context = runtime.environment.random_bits(128).to_bytes(16, "little")
+        context = new_context(runtime)
         while True:
-            replica = self._replica()
-            if runtime.is_removed(self.number):
-                raise NotExecuted(
-                    f"this replica of group {self.number} was removed, and its state is old: "
-                    "export the group on a member"
-                )
+            replica = self._member_replica("export")
             voters, running = replica.voters, runtime.admission.running_replicas(self.number)
             has_majority = 2 * len(running.keys() & {*voters}) > len(voters)
             has_quorum = has_majority or runtime.gossip.leader(self.number)
@@ -378,15 +398,8 @@ class Group:
             if not has_quorum and is_decided and runtime.admission.is_current(replica):
                 await self._catch_up_alone(replica)
                 return
-            replica.own_reads[context] = False
-            try:
-                with contextlib.suppress(ReadDropped):
-                    replica.node.read_index(context)
-                runtime.host.engine.mark(replica)
-                if await self._comes_soon(lambda: replica.own_reads[context]):  # noqa: B023
-                    return
-            finally:
-                del replica.own_reads[context]
+            if await is_caught_up(runtime, replica, context):
+                return
 
     async def _catch_up_alone(self, replica: Replica) -> None:
         """Apply what is known to be committed. It must include this node's own writes."""

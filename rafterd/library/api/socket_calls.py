@@ -42,7 +42,7 @@ POLL_SECONDS: Final = 0.5
 """How often a wait asks for which the node has no room. A called lock waiter has 2 s to respond."""
 RECEIVE_BYTES: Final = 64 << 10
 _READS: Final = frozenset(
-    {"read", "_next_answer", "leader", "members", "status", "stored_groups", "metrics"}
+    {"read", "catch_up", "_next_answer", "leader", "members", "status", "stored_groups", "metrics"}
 )
 
 

@@ -43,7 +43,7 @@ _NODE_CALLS: Final = frozenset(
 _GROUP_CALLS: Final = frozenset(
     {
         "leader", "members", "status", "propose", "read", "add", "remove", "move", "transfer",
-        "snapshot", "export", "check", "_next_answer", "_wait_elected", "_wait_deposed",
+        "snapshot", "export", "check", "catch_up", "_next_answer", "_wait_elected", "_wait_deposed",
     }
 )  # fmt: skip
 

@@ -209,8 +209,9 @@ class Replica:
         self._membership_index = start.membership_index
         self._proposals: deque[tuple[int, int, Proposal]] = deque()
         self._reads: deque[ReadState] = deque()
-        self.own_reads: dict[bytes, bool] = {}
-        """By context: whether a read that the listener has not started is confirmed."""
+        self.own_reads: dict[bytes, Callable[[int], None]] = {}
+        """By context, for reads that the listener has not started: who gets the read's index, when
+        that arrives and again when it is applied."""
         self._published_membership: object = None
         self._leader_term = 0
         self._route = (0, 0)
@@ -372,6 +373,10 @@ class Replica:
                     self.is_busy = True
         if ready.read_states:
             self._reads.extend(ready.read_states)
+            if self.own_reads:
+                for state in ready.read_states:
+                    if state.context in self.own_reads:
+                        self.own_reads[state.context](state.index)
         if self._reads and not self.is_busy:
             self._confirm_reads()
         return ready
@@ -619,7 +624,7 @@ class Replica:
         while reads and reads[0].index <= applied and not self.slow_reads:
             context = reads.popleft().context
             if self.own_reads and context in self.own_reads:
-                self.own_reads[context] = True
+                self.own_reads[context](applied)
             elif self.listener is not None:
                 self.listener.read_confirmed(context)
 

@@ -28,6 +28,7 @@ async def test_many_calls_at_once_share_few_connections(nodes, path, monkeypatch
         await (await nodes.start(1, (1,), socket=path)).open_group(1, Counter)
         waiting = asyncio.create_task(group.wait_for("value", lambda value: value == 100))
         results = await asyncio.gather(*(group.propose(b"1", timeout=60) for _ in range(100)))
+        await group.catch_up(timeout=60)
         assert sorted(results) == [*range(1, 101)]
         assert await waiting == await (await client.find_group(1)).read("value") == 100
         assert [each.role for each in await client.status()] == ["leader"]
