@@ -43,9 +43,6 @@ from rafterd.objects.undo import Journal, ResultChanged
 TICK: Final = encode(("tick", ()))
 """A command that only advances the time."""
 RETRY_SECONDS_MAX: Final = 60.0
-REPLAY_SECONDS: Final = 2.0
-REPLAY_COPIES: Final = 30
-"""A snapshot is due once calls have taken those seconds, plus the time for this many copies."""
 
 _AGREE: Final = "agree"
 _DONE: Final = RETURNED, encode(None)
@@ -105,8 +102,6 @@ class ObjectMachine:
         self._journal: Journal | None = None
         """None under the rules of 0.4.0, and for the ready types, which fail before any change."""
         self._captured: Checkpoint | None = None
-        self._replay_seconds = 0.0
-        """How long the calls since the last snapshot have taken."""
 
     # Commands ---------------------------------------------------------------------------------
 
@@ -188,10 +183,8 @@ class ObjectMachine:
                     self._record(_outcome(reply))
                 repeat, seconds = (_outcome(reply), method, *call), perf_counter() - began
                 journal.add(self._clock.now, _repeat, repeat, seconds, len(arguments))
-                self._replay_seconds += seconds
                 return reply
         yield from self._undo(journal, alarm)
-        self._replay_seconds += perf_counter() - began
         return reply
 
     def _is_result(self, where: str, error: BaseException) -> bool:
@@ -246,7 +239,6 @@ class ObjectMachine:
                 raise
         else:
             self._record(RETURNED)
-            self._replay_seconds += perf_counter() - began
             progress.timer_failures = 0
             journal.add(clock.now, active.timer, (), perf_counter() - began, 0)
             return
@@ -428,7 +420,6 @@ class ObjectMachine:
     def snapshot(self) -> Capture:
         """Capture the state. It raises TypeError, now or later, if it cannot be restored."""
         active, fields, journal = self._terms.active, self._fields(), self._journal
-        self._replay_seconds = 0.0
         if active is None:
             return StateCapture(self._header(), fields, None, None)
         active.check_attributes(self.state)
@@ -512,17 +503,11 @@ class ObjectMachine:
                 "which saves the state, or call rebuild_group. To continue with the changed "
                 f'results, put @same_as("{token}") on the class'
             )
-        self._progress.outcomes, self._replay_seconds = expected, math.inf
+        self._progress.outcomes = expected
 
-    def wants_snapshot(self, *, is_urgent: bool) -> bool:
-        """Tell whether to take a snapshot, so that few of the application's calls run again.
-
-        Without `is_urgent`, only if the calls since the last one have taken long.
-        """
-        if self._journal is None:
-            return False
-        seconds = REPLAY_SECONDS + REPLAY_COPIES * self._journal.copy_seconds
-        return is_urgent or self._replay_seconds >= seconds
+    def wants_snapshots(self) -> bool:
+        """Tell whether it runs the application's code, of which few calls should run again."""
+        return self._journal is not None
 
     def comparable(self) -> object:
         """Return the state for `simulate`. Raises if a snapshot would lose or change something."""

@@ -41,11 +41,6 @@ class Journal:
         self.is_ready = False
         """Whether the state may be changed. Otherwise `prepare` must run first."""
 
-    @property
-    def copy_seconds(self) -> float:
-        """How long the last checkpoint has taken."""
-        return self._checkpoint.seconds if self._checkpoint else 0.0
-
     def freeze(self) -> Checkpoint:
         """Return a checkpoint of the present state. It may still have to be finished."""
         if self._checkpoint is None or self._calls:

@@ -1,6 +1,6 @@
 """What a node does for replicated classes, whose code may differ at the next start or on a peer.
 
-It takes snapshots so that few calls run again, and has the replicas compare which have raised.
+It takes snapshots at a start and a close, and has the replicas compare which have raised.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class ClassUpkeep:
             found[2].retract()
 
     def poll(self) -> None:
-        """Request the snapshots that are due. Call it every few ticks."""
+        """Note the groups with new calls. Call it every few ticks."""
         for group in sorted(self._changed):
             self._changed.discard(group)
             if not (found := self._find(group)) or found[2].expected:
@@ -115,7 +115,7 @@ class ClassUpkeep:
             # removes the calls of the previous program, which a new replica would run again.
             is_first = 0 < verifier.restored_index == replica.snapshot_index
             verifier.restored_index = 0
-            if verifier.machine.wants_snapshot(is_urgent=is_first):
+            if is_first and verifier.wants_snapshots():
                 self._request(machine)
 
     def start_comparisons(self) -> None:
@@ -136,7 +136,7 @@ class ClassUpkeep:
 
     async def _save(self, replica: Replica, machine: SessionMachine, verifier: Verifier) -> None:
         group = replica.group
-        if verifier.expected or not verifier.machine.wants_snapshot(is_urgent=True):
+        if not verifier.wants_snapshots():
             return
         try:
             async with asyncio.timeout(SAVE_SECONDS):

@@ -9,7 +9,7 @@ A command is `(kind, argument, …)`:
     (FOUND, members)                who bootstrapped the group
     (FOUND, "")                     compute a digest; older versions ignore it
 
-At an entry without batches, a replicated class reports the hash of its results.
+At an entry without batches, a replicated class reports a hash of which calls have raised.
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
 after a restart of a machine on disk. All errors are strings.
@@ -63,6 +63,7 @@ CHECK: Final = (FOUND, b"")
 
 FAILED: Final = "-MACHINE"
 """The prefix of errors from the application's machine, which a retry would not fix."""
+CALL_AGE_SECONDS: Final = 5.0
 REASON_LENGTH_MAX: Final = 1000
 
 _WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
@@ -419,6 +420,11 @@ class SessionMachine(ServedMachine):
     def skips_replay(self) -> bool:
         """Whether the machine stores its state itself."""
         return self._durable is not None
+
+    @property
+    def snapshot_age_seconds(self) -> float:
+        """How soon a class wants its calls in a snapshot, since its code may change; else 0."""
+        return CALL_AGE_SECONDS if self.verifier and self.verifier.wants_snapshots() else 0.0
 
     def expect_early_snapshot(self) -> None:
         """Record that the log could stay instead of the next snapshot."""

@@ -64,6 +64,10 @@ class Verifier:
         self.commands_index = index
         self._on_calls()
 
+    def wants_snapshots(self) -> bool:
+        """Tell whether a snapshot would keep calls from running again, and they are checked."""
+        return self.expected is None and self.machine.wants_snapshots()
+
     def compare(self, index: int) -> None:
         """Report the hash of the results so far."""
         self.is_compared = True

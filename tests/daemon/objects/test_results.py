@@ -16,8 +16,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from rafterd import GroupFailed
-from rafterd.library.api import held_replies
-from rafterd.objects import ObjectMachine, command, machine, proxy, query, replicated, same_as, undo
+from rafterd.library.api import held_replies, session_machine
+from rafterd.objects import ObjectMachine, command, proxy, query, replicated, same_as, undo
 from rafterd.objects.hashes import hash_of
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Replica, agree, as_release_6, create, without_flag
@@ -126,12 +126,15 @@ async def test_a_new_group_is_not_held_to_the_results_of_a_deleted_one(nodes):
         await till(await nodes[1].create_group(1, replicated(till_with(500)))).pay(100)
 
 
+@pytest.mark.slow
 @with_nodes
-async def test_calls_that_took_long_lead_to_a_snapshot(nodes, monkeypatch):
-    monkeypatch.setattr(machine, "REPLAY_SECONDS", 1e-9)
-    monkeypatch.setattr(machine, "REPLAY_COPIES", 0)
-    await till(await start(nodes, Till)).pay(100)
-    await until(lambda: nodes[1].replica_of(1).snapshot_index)
+async def test_a_call_is_soon_in_a_snapshot_so_that_no_edit_changes_it(nodes, monkeypatch):
+    monkeypatch.setattr(session_machine, "CALL_AGE_SECONDS", 0.01)
+    await till(group := await start(nodes, Till)).pay(100)
+    index = group.status().applied_index
+    await until(lambda: group.status().snapshot_index >= index)
+    await crash(nodes)
+    assert await till(await start(nodes, till_with(5))).get() == 99
 
 
 @with_nodes
