@@ -37,6 +37,8 @@ def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
         ]  # fmt: skip
         try:
             assert sorted(node.stdout.readline() for node in nodes) == expected
+            nodes[0].terminate()
+            assert nodes[0].wait(60) == 0
         finally:
             for node in nodes:
                 node.kill()

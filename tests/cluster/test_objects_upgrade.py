@@ -30,7 +30,7 @@ def eventually(condition, what):
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("level", [4, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("level", [4, *(pytest.param(n, marks=pytest.mark.long) for n in (5, 6))])
 def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level):
     old, port = packages_of(RELEASES[level], tmp_path / "old"), free_ports(3)
     program = shutil.copy(objects_node.__file__, tmp_path)
