@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable
+from collections.abc import Container
 from typing import Final
 
 LOSER_RUNS: Final = 4
@@ -36,11 +36,11 @@ class Contention:
         self._key, self._contended_until = key, time.monotonic() + pause + CONTENDED_SECONDS
         return pause
 
-    def won(self, keys: Iterable[str], commit_seconds: float) -> None:
+    def won(self, keys: Container[object], commit_seconds: float) -> None:
         """Record the commit of a transaction that has read some keys."""
         if (now := time.monotonic()) < self._contended_until and self._key in keys:
             self._resting_until = now + _up_to(WINNER_RUNS * commit_seconds)
 
-    def rest_seconds(self, keys: Iterable[str]) -> float:
+    def rest_seconds(self, keys: Container[object]) -> float:
         """Return how long a new transaction waits before it reads some keys."""
         return max(0.0, self._resting_until - time.monotonic()) if self._key in keys else 0.0

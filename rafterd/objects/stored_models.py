@@ -62,7 +62,8 @@ def store_model(model: Any) -> object:
 
     Raises ValueError if it is invalid, and was not so when it was read.
     """
-    cls, errors, patches, form = type(model), [], [], None
+    cls, errors, patches = type(model), list[Any](), list[_Patch]()
+    form: object = None
     with contextlib.suppress(Exception):  # a validator may raise anything for its own output
         text = _marked(model, to_json(model, warnings=False))
         if MASK not in text and not any(_patches(model, _validated(cls, text), [])):

@@ -190,7 +190,7 @@ class _Attempt:
         outcome = await _send(self._client, self.checks, [*self.writes.values()], receipt, kept)
         if outcome.failed is None:
             self._client.contention.won(
-                (each.key for each in self.checks), time.monotonic() - began
+                [each.key for each in self.checks], time.monotonic() - began
             )
         return outcome
 
