@@ -81,3 +81,5 @@ GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both n
 
 EXECUTION_TIMES_LEVEL: Final = 7  # replies have the execution time of each command; RAFTER.TOP
 LOADED_SCRIPTS_LEVEL: Final = 7  # the scripts of SCRIPT LOAD are evicted last
+LINEAGE_LEVEL: Final = 7  # the cluster's settings have a name that outlasts all its nodes
+FORGOTTEN_USERS_LEVEL: Final = 7  # the settings drop deleted users that no node would bring back

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from hashlib import sha256
 from operator import itemgetter
+from typing import Final
 
 import msgspec
 
@@ -17,6 +18,9 @@ from rafter_kv.server.commands.user_rules import with_passwords
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.tools.backup.archive_table import ArchiveRecord
 from rafterd.cluster_settings.files import Lines, NodeFiles, is_open
+
+DELETIONS_KEPT: Final = 1000
+"""Without `initial` users, a new node uses its own file, which may still have a deleted user."""
 
 
 @lru_cache(maxsize=1 << 14)
@@ -48,7 +52,10 @@ class Document(msgspec.Struct):
     original: list[int] = []
     """Nodes that were members when the level was reached, unless their users are `initial`."""
     files: dict[int, dict[bytes, bytes]] = {}
-    """For each node, a fingerprint of each user in its files, to detect edits."""
+    """For each node, a fingerprint of each user in its files, to detect edits.
+
+    It is empty for a user that has left the files since the node's start.
+    """
     imported: dict[bytes, bytes] = {}
     """For each user, the fingerprint of the last edit. Its copies on other nodes have no effect.
 
@@ -65,6 +72,8 @@ class Document(msgspec.Struct):
     """By name. Absent below feature level 4, where older nodes would rewrite the document."""
     drills: Drills | msgspec.UnsetType = msgspec.UNSET
     """Absent below feature level 5."""
+    lineage: str | msgspec.UnsetType = msgspec.UNSET
+    """Identifies the cluster in backups and archives, whatever nodes it has. From level 7."""
 
     @classmethod
     def unpack(cls, packed: bytes, nodes: list[int]) -> Document:
@@ -84,20 +93,21 @@ class Document(msgspec.Struct):
         """Apply the edits to a node's files since their last import. The first finds no edits."""
         users, before = files.users, self.files.get(node)
         found = {name: _fingerprint(line) for name, line in users.items()}
+        former = dict.fromkeys((name for name in local if name not in found), b"")
         is_default_edited = self._record_default_line(node, files)
         if before is None:
-            self.files[node] = found
+            self.files[node] = found | former
             if node in self.original:
                 self._offer_initial(node, local)
             return
-        if found == before:
+        if found | former == before:
             return
         # A forgotten setting must neither delete the users nor remove the password.
         if files.acl is None:
             found = before | found
         if is_open(users) and not (files.acl and is_open(self.users(node, local))):
             found[DEFAULT_USER] = before[DEFAULT_USER]
-        self.files[node] = found
+        self.files[node] = former | found
         for name in before | found:
             fingerprint = found.get(name, b"")
             if fingerprint not in (before.get(name, b""), self.imported.get(name)):
@@ -140,6 +150,19 @@ class Document(msgspec.Struct):
         for name in [name for name in self.changed if name in lines and name not in kept]:
             del self.changed[name]
         self.changed.update(kept)
+
+    def forget_deleted_users(self) -> None:
+        """Drop the records of deleted users that neither a node nor `initial` would bring back."""
+        known = set(self.initial).union(map(_default_line_key, self.files), *self.files.values())
+        gone = [name for name, line in self.changed.items() if not line and name not in known]
+        for name in gone if self.initial else gone[:-DELETIONS_KEPT]:
+            del self.changed[name]
+        for name in self.imported.keys() - known - self.changed.keys():
+            del self.imported[name]
+
+    def begin_lineage(self, node: int, version: int) -> None:
+        """Name the cluster after a node and a version of the settings, unless it has a name."""
+        self.lineage = self.lineage or sha256(b"%d %d" % (node, version)).hexdigest()[:32]
 
     def replace_users(self, users: Lines) -> None:
         """Give all nodes exactly these users."""

@@ -12,7 +12,7 @@ from functools import lru_cache, partial
 
 from msgspec.structs import replace
 
-from rafter_core.features import SETTINGS_LEVEL
+from rafter_core.features import FORGOTTEN_USERS_LEVEL, LINEAGE_LEVEL, SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.results import OK, CommandError, Result
 from rafter_kv.server.commands.table import COMMANDS
@@ -103,6 +103,7 @@ class ShardSettings:
         self.close = self._writer.close
         self.overrides: Mapping[str, str] = {}
         """The values of CONFIG SET."""
+        self.lineage = ""
         self.archives = ArchiveTable(loop.time, time.time)
         self._settings = NO_SETTINGS
         self._files = NodeFiles()
@@ -157,6 +158,8 @@ class ShardSettings:
             self._apply(keeps_changed=self._was_member)
         self._front.clients.awaits_users = self._has_peers and not self._publication().version
         self._was_member = self._was_member or self._node in self._nodes()
+        if not self.lineage and self._boot.shard == 0:
+            self._has_edits |= self._publication().feature_level >= LINEAGE_LEVEL
         is_due = self._has_edits and self._loop.time() >= self._retry_seconds
         if is_due and self._writer.is_idle and self._may_write():
             self._submit(lambda _document, _local: OK, self._imported)
@@ -188,6 +191,7 @@ class ShardSettings:
             self._front.clients.use_users(self._users, keeps_changed and origin == self._origin)
         self._origin = origin
         self.overrides = document.values
+        self.lineage = document.lineage or ""
         values = self._files.values | document.values
         self._front.use_settings(values, document.values.keys())
         self._use_events(values["notify-keyspace-events"])
@@ -353,6 +357,11 @@ class ShardSettings:
             document, local = self._document()
             document.keep_nodes(self._nodes())
             reply = change(document, local)
+            level = self._publication().feature_level
+            if level >= FORGOTTEN_USERS_LEVEL:
+                document.forget_deleted_users()
+            if level >= LINEAGE_LEVEL:
+                document.begin_lineage(self._node, self._settings.version)
             return document.pack(), reply
 
         self._writer.submit(edit, finish)

@@ -150,6 +150,7 @@ class AloneMap:
         """
         settings = self.state.settings
         document = Document.unpack(settings.document, [])
+        document.lineage = msgspec.UNSET  # it begins its own
         archives = {**(document.archives or {})}
         # The first document decides whose users count, so only a running node may begin one.
         if settings.document and self.state.feature_level >= UNKNOWN_ARCHIVES_LEVEL:

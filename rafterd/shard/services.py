@@ -371,6 +371,7 @@ class ShardServices:
         self._map.node_requests.record_drill = settings.record_drill
         self._map.node_requests.change_archive = settings.change_archive
         self._status.archives = settings.archives.rows
+        self._status.lineage = lambda: settings.lineage
         self.backups.log.positions = settings.archives.positions
         return settings
 

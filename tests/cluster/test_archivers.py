@@ -18,6 +18,7 @@ import redis
 from rafter_kv.tools.backup.archive_lease import name_of
 from rafter_kv.tools.backup.file_store import LocalFolder
 from tests.cluster.backups import active_pid, archiver, cli
+from tests.cluster.growing import join, status
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.recovering import recover
 from tests.cluster.releases import packages_of
@@ -163,6 +164,7 @@ def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> Non
     with running_cluster(tmp_path, groups=1) as cluster:
         node = cluster[1]
         assert cli(cluster, "archive", "--once", str(folder)).returncode == 0
+        lineage = status(cluster)["lineage"]
         cluster.stop()
         assert recover(node, "--yes").returncode == 0
         node.start()
@@ -178,6 +180,26 @@ def test_a_recovered_node_archives_only_after_a_take_over(tmp_path: Path) -> Non
         for option in ("--take-over", "--once"):
             assert cli(cluster, "archive", option, str(folder)).returncode == 0
         assert cli(cluster, "restore", str(folder)).returncode == 0
+        assert status(cluster)["lineage"] not in ("", lineage)
+
+
+@pytest.mark.long
+def test_a_cluster_knows_its_folders_after_all_its_nodes_were_exchanged(tmp_path: Path) -> None:
+    for folder in (archive := tmp_path / "archive", backups := tmp_path / "backups"):
+        folder.mkdir()
+
+    def save() -> None:
+        for words in (("archive", "--once", archive), ("backup", "--keep", "1", backups)):
+            done = cli(cluster, *map(str, words))
+            assert done.returncode == 0, done.stderr
+
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        save()
+        join(cluster, tmp_path)
+        assert cli(cluster, "node", "remove", "1").returncode == 0
+        cluster[1].terminate()
+        save()
+        assert len([*backups.iterdir()]) == 1
 
 
 def test_a_clone_from_before_the_archive_began_has_to_take_it_over(tmp_path: Path) -> None:

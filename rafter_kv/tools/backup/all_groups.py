@@ -34,8 +34,12 @@ def slot_owners(status: ClusterStatus) -> list[int]:
 
 
 def incarnations(status: ClusterStatus) -> list[str]:
-    """Return the incarnations of the nodes. No two clusters share one."""
-    return sorted(filter(None, (cell_text(node.get("incarnation")) for node in status.nodes)))
+    """Return the incarnations of the nodes, and the cluster's lineage, which outlasts them.
+
+    No two clusters share one of these.
+    """
+    names = [status.others.get("lineage"), *(node.get("incarnation") for node in status.nodes)]
+    return sorted(cell_text(name) for name in names if name)
 
 
 def check_count(asked: int, groups: int) -> None:

@@ -3,7 +3,7 @@ from itertools import permutations
 import pytest
 
 from rafter_kv.server.front_end.acl.user import digest_of
-from rafterd.cluster_settings.document import Document
+from rafterd.cluster_settings.document import DELETIONS_KEPT, Document
 from rafterd.cluster_settings.files import NodeFiles
 
 OPEN = NodeFiles()
@@ -88,3 +88,32 @@ def test_a_document_without_archives_is_the_same_as_in_version_0_3_0() -> None:
         b"\xa5loads\x00\xa6values\x80\xa9backup_ms\x07"
     )
     assert Document.unpack(old, []).pack() == old
+
+
+def with_user(number: int, password: bytes) -> NodeFiles:
+    return NodeFiles(password, {b"u%05d" % number: b"user u%05d on -@all" % number})
+
+
+@pytest.mark.parametrize("first", [OPEN, with_user(0, b""), with_user(0, FIRST.password)])
+def test_users_that_left_the_files_take_no_more_space_and_never_return(first: NodeFiles) -> None:
+    document, local, sizes = founded(first, first), [first.users] * 2, []
+    for number in range(1, 20 if first.acl else DELETIONS_KEPT + 20):
+        files = with_user(number, first.password)
+        if number == 3:
+            local[1] = files.users  # it restarts
+        for node in (0, 1):
+            document.import_files(node, files, local[node])
+            document.forget_deleted_users()
+        if number < 20 or number > DELETIONS_KEPT:
+            assert document.users(0, local[0]) == document.users(1, local[1]) == files.users
+            sizes.append(len(document.pack()))
+    assert sizes[-1] == sizes[-10]
+    assert start(document, JOINED, with_user(number - 1, first.password)) == files.users
+
+
+def test_a_document_of_level_6_is_written_back_unchanged() -> None:
+    packed = (
+        b"\x88\xa7initial\x80\xa7changed\x81\xc4\x01u\xc4\x00\xa8original\x91\x01\xa5files\x80"
+        b"\xa8imported\x80\xa5loads\x00\xa6values\x80\xa9backup_ms\x07"
+    )
+    assert Document.unpack(packed, []).pack() == packed

@@ -1,10 +1,13 @@
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from rafter_kv.results import OK, Result
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
+from rafterd.cluster_settings.files import change_files
 from rafterd.shard.startup import own_directory
 from tests.daemon.shard_kit import RunningServices, make_config
 from tests.sim.damage import flip_header
@@ -96,3 +99,18 @@ def test_an_emptied_founder_executes_nothing_that_it_took_before_it_knew_the_use
             cluster.network.heal(*way)
         assert replies() == ["PONG", LOST]
         assert ask(cluster, 2, "AUTH x", "EXISTS a") == ["OK", "0"]
+
+
+def test_edits_of_an_acl_file_do_not_grow_the_settings() -> None:
+    with scripted(nodes=1) as cluster:
+        node, sizes = cluster.nodes[1], []
+        for edit in range(5):
+            names = [b"u%d-%d" % (edit, number) for number in range(600)]
+            acl = {name: b"user %b on -@all" % name for name in names}
+            change_files(node.shards[0].boot.shared, partial(replace, acl=acl))
+            run_for(cluster, 0.5)
+            state = node.map_state
+            assert state is not None
+            assert names[0] in state.settings.document
+            sizes.append(len(state.settings.document))
+        assert sizes[-1] == sizes[-2]
