@@ -25,6 +25,9 @@ REPLAY_SECONDS: Final = 3.0
 """How long a shard may need to replay the groups whose snapshot would be much cheaper."""
 COST_FACTOR: Final = 25
 """A replay or an age is too long only beyond this multiple of the snapshot's cost."""
+PLAIN_COST_FACTOR: Final = 100
+PLAIN_BYTES_PER_SECOND: Final = 256 << 10
+"""A log that replays this fast has the higher factor, since a regular snapshot will end it."""
 REST_FACTOR: Final = 9
 """After an early snapshot, no other one begins for this multiple of its cost."""
 FAILURE_SECONDS: Final = 60.0
@@ -70,11 +73,11 @@ class SnapshotSchedule:
             if now_seconds < history.early_after_seconds:
                 continue
             cost_seconds = history.cost_seconds or self._newest_bytes(group) / _BYTES_PER_SECOND
-            least_seconds = COST_FACTOR * max(cost_seconds, _COST_SECONDS_MIN)
-            if replica.replay_seconds > least_seconds and not getattr(machine, "skips_replay", 0):
+            cost_seconds = max(cost_seconds, _COST_SECONDS_MIN)
+            if _is_replay_slow(replica, cost_seconds):
                 self._slow[group] = replica.replay_seconds
             if age_seconds := getattr(machine, "snapshot_age_seconds", 0):
-                self._plan(replica, now_seconds + max(age_seconds, least_seconds))
+                self._plan(replica, now_seconds + max(age_seconds, COST_FACTOR * cost_seconds))
             if with_sizes and self._has_shrunk(replica):
                 self._plan(replica, now_seconds)
 
@@ -143,3 +146,9 @@ class SnapshotSchedule:
     def _newest_bytes(self, group: int) -> int:
         newest = self._store.newest(group)
         return 0 if newest is None else newest.manifest.size_bytes
+
+
+def _is_replay_slow(replica: Replica, cost_seconds: float) -> bool:
+    seconds = 0.0 if getattr(replica.machine, "skips_replay", False) else replica.replay_seconds
+    is_plain = replica.logged_bytes >= seconds * PLAIN_BYTES_PER_SECOND
+    return seconds > cost_seconds * (PLAIN_COST_FACTOR if is_plain else COST_FACTOR)

@@ -310,6 +310,7 @@ class SnapshotTaker:
             LogEvent(
                 "snapshot taken",
                 group=group, index=position.index, bytes=info.manifest.size_bytes, seconds=seconds,
+                early=is_early,
             )
         )  # fmt: skip
         if self._is_useless(replica, position.index):

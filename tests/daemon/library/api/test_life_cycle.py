@@ -1,10 +1,12 @@
 """No data is lost, and none reaches another group, when groups are deleted, moved or recovered."""
 
 import asyncio
+import contextlib
 import dataclasses
 import shutil
 import threading
 import time
+from pathlib import Path
 
 import pytest
 
@@ -438,3 +440,20 @@ async def test_a_group_enters_the_log_on_the_loop_that_iterates_over_it(nodes, m
     monkeypatch.setattr(host.groups, "recover", watched)
     await node.open_group(1, Counter)
     assert is_known == [True]
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_an_applied_command_leaves_the_files_of_the_node(nodes):
+    def is_gone():
+        with contextlib.suppress(FileNotFoundError):
+            files = filter(Path.is_file, nodes.path.rglob("*"))
+            return not any(b"987654321" in file.read_bytes() for file in files)
+
+    await nodes.start(1, [1], purge_seconds=2)
+    group = await nodes[1].open_group(1, Counter)
+    for command in (b"987654321", b"-987654320"):
+        await group.propose(command)
+    await until(is_gone)
+    await nodes.stop(1)
+    assert await (await nodes.open(1, peers=[1])).read("value") == 1

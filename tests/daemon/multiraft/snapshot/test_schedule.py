@@ -6,6 +6,8 @@ from pathlib import Path
 from rafter_core.state_machine import Update
 from rafter_storage.group_log import GroupLog
 from rafterd.multiraft.engine.replica import LOG_START
+from rafterd.multiraft.settings import SnapshotSection
+from rafterd.multiraft.snapshot.schedule import SnapshotSchedule
 from rafterd.multiraft.snapshot.service import Recovered
 from tests.daemon.engine_bench import Journal, run
 from tests.daemon.snapshot_bench import SnapshotBench
@@ -77,6 +79,19 @@ async def test_a_costly_snapshot_waits_for_a_much_longer_replay(bench: Bench) ->
     await bench.commit("+" * 24)
     assert await bench.counts_after(30) == [1, 0]
     await bench.commit("++")
+    assert await bench.counts_after(1) == [2, 0]
+
+
+@with_two_groups
+async def test_plain_writes_lose_a_hundredth_at_most(bench: Bench) -> None:
+    bench.taker.schedule = SnapshotSchedule(
+        bench.engine.replicas, bench.snapshots, SnapshotSection()
+    )
+    bench.configure(save_seconds=0.035)
+    await bench.take()
+    await bench.commit("+++".ljust(1 << 20))
+    assert await bench.counts_after(30) == [1, 0]
+    await bench.commit("+")
     assert await bench.counts_after(1) == [2, 0]
 
 
