@@ -140,6 +140,10 @@ class Counter(engine.Counter):
     MEMORY_USED_BYTES = counter(
         "Memory of the data and the cached log; node.maxmemory limits the sum over all shards."
     )
+    DEFRAGMENTATIONS_TOTAL = counter("Completed passes that moved the data to free memory.")
+    GARBAGE_OBJECTS_TOTAL = counter(
+        "Long-lived objects in reference cycles, which only a garbage collection has freed."
+    )
     MEMORY_DATA_BYTES = counter()
     MEMORY_CLAIMED_BYTES = counter()
     """What groups have added or reserved since their data was last counted."""

@@ -25,6 +25,7 @@ from rafterd.shard.control import (
 )
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
 from rafterd.shard.process_metrics import ProcessMetrics
+from rafterd.shard.reclaimer import Reclaimer
 from rafterd.shard.services import ShardServices
 from rafterd.shard.startup import is_disk_full_error, wait_for_disk_space
 
@@ -67,6 +68,7 @@ class ShardMain:
         self._counters = boot.shared.counter_words(boot.shard)
         self._loop: asyncio.AbstractEventLoop
         self._services: ShardServices
+        self._reclaimer: Reclaimer
         self._ended: asyncio.Future[int]
         self._starting: asyncio.Task[None]
         self._is_started = False
@@ -92,6 +94,8 @@ class ShardMain:
         self._loop.add_signal_handler(signal.SIGTERM, self._drain)
         self._loop.add_reader(boot.control, self._on_control)
         self._services = ShardServices(boot, self._loop, self._on_fatal)
+        replicas = self._services.engine.replicas
+        self._reclaimer = Reclaimer(self._counters, self._metrics, replicas, self._loop)
         self._starting = self._loop.create_task(self._services.start())
         self._starting.add_done_callback(self._started)
         self._next_tick_seconds = self._loop.time()
@@ -140,6 +144,8 @@ class ShardMain:
                 self._metrics.trim_heap()
                 self._services.advance_members()
                 self._services.publish()
+                if self._is_started:
+                    self._reclaimer.poll()
         if is_slow_due:
             self._next_slow_publish_seconds = now_seconds + SLOW_PUBLISH_SECONDS
             self._metrics.publish_time()

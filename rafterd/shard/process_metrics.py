@@ -26,12 +26,15 @@ class ProcessMetrics:
         # Open until the process ends: a process that has run out of descriptors must still report.
         self._memory_file = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         _, self._own_at_start_bytes = self._memory_bytes()
-        mapped_bytes = int(os.pread(self._memory_file, 256, 0).split()[0]) * PAGE_BYTES
         counters[Counter.MEMORY_SAFE_BYTES] = safe_bytes(shards)
-        counters[Counter.MEMORY_SHARD_SAFE_BYTES] = safe_shard_bytes(mapped_bytes)
+        counters[Counter.MEMORY_SHARD_SAFE_BYTES] = safe_shard_bytes(self.mapped_bytes())
         self._heap = HeapTrimmer(self._excess_bytes)
         self._pages = PageSharing()
         self._pages.poll(time.monotonic())  # before the data is loaded
+
+    def mapped_bytes(self) -> int:
+        """Return the size of the address space."""
+        return int(os.pread(self._memory_file, 256, 0).split()[0]) * PAGE_BYTES
 
     def trim_heap(self) -> None:
         """Return freed memory to the system if that is due, and do `publish_memory`."""

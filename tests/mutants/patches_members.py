@@ -115,7 +115,7 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.data.state.keyspace:KeySpace.changed",
-                "self._exchange(key, value)",
+                "self.exchange(key, value)",
                 "pass",
             ),
         ),

@@ -4,7 +4,7 @@ These are reads, counts, snapshots and digests. `KeyValueMachine` adds applying 
 """
 
 import secrets
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence, Sized
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
@@ -30,6 +30,7 @@ from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.search.builder import Builder
 from rafter_kv.data.state.awaited_keys import await_key, forget_key, take_touched
 from rafter_kv.data.state.databases import Databases, split_database
+from rafter_kv.data.state.defragmentation import defragmenting
 from rafter_kv.data.state.image_frames import body_of, checksum
 from rafter_kv.data.state.key_changes import COLLECTION
 from rafter_kv.data.state.key_usage import RECORD_BYTES
@@ -212,6 +213,16 @@ class MachineState(KeyedMachine):
             keyspace.may_pack_densely = self.feature_level() >= DENSE_ARRAYS_LEVEL
         left = [keyspace.rest() for keyspace in used]
         return self.index_builder.rest(self, self.slices) or any(left)
+
+    def defragmenting(self) -> Iterator[bool]:
+        """Move all data in memory, in short steps. Yields True while it has to wait."""
+        for keyspace in [*self._databases.used()]:
+            table, work = keyspace.table, defragmenting(keyspace)
+            while keyspace.table is table and keyspace in self._databases.used():
+                must_wait = self._is_mid_entry or keyspace.is_frozen
+                if not must_wait and next(work, True):
+                    break
+                yield must_wait
 
     def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
         """Set the function that frees large values incrementally."""

@@ -12,6 +12,7 @@ from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
 from rafter_kv.data.state.removed import RemovedBuckets
+from rafter_kv.data.values.relocation import fill_free_lists
 
 HEAP_SLACK: Final = 32
 """Stale entries that a bucket's heap may have beyond the number of live ones."""
@@ -88,6 +89,15 @@ class Deadlines:
         """Return the earliest deadline, None when there is none."""
         first = self._first()
         return None if first is None else first[0]
+
+    def relocate(self, number: int, names: dict[bytes, bytes]) -> None:
+        """Build a bucket anew in memory. `names` has the new objects of keys."""
+        if self.by_bucket[number]:
+            # The sum is a new object.
+            heap = [(ms + 0, names.get(key, key)) for key, ms in self.by_bucket[number].items()]
+            fill_free_lists(has_pairs=True)
+            self.by_bucket[number], self._heaps[number] = {key: ms for ms, key in heap}, heap
+            heapify(heap)
 
     def parts(self) -> list[Sized]:
         """Return its components, to be freed incrementally."""

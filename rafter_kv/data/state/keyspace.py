@@ -269,7 +269,7 @@ class KeySpace(StoredKeys):
             is_cheap = value.is_in_place or value.is_packable
             if purpose != _READ or not self._unpacked.stays_packed(is_cheap):
                 value.epoch = -1
-                self._exchange(key, value)
+                self.exchange(key, value)
                 self._use(key)
         else:
             value.is_used = True
@@ -384,7 +384,7 @@ class KeySpace(StoredKeys):
             return value
         fork = value.fork()
         fork.epoch = _EPOCH.number
-        self._exchange(key, fork)
+        self.exchange(key, fork)
         value.is_dropped = True
         return fork
 
@@ -407,7 +407,7 @@ class KeySpace(StoredKeys):
         if old is value:
             self.table.recount(value)
         else:  # it was packed since it was taken, for others that the same command has taken
-            self._exchange(key, value)
+            self.exchange(key, value)
             self._use(key)
         self._index_fields(key, value.first_deadline_ms())
         if self._wanted & COLLECTION:

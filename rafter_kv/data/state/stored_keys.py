@@ -214,13 +214,13 @@ class StoredKeys(ObservedKeys):
             # The running command may have emptied it, and will then remove the key.
             packed = pack(value, self.may_pack_densely) if value.is_to_stay else None
             if packed is not None:
-                self._exchange(key, packed)
+                self.exchange(key, packed)
             else:
                 value.compact()
                 self.table.recount(value)
 
-    def _exchange(self, key: bytes, value: Collection) -> None:
-        """Store another representation of the same collection."""
+    def exchange(self, key: bytes, value: Value) -> None:
+        """Store another representation of the same value."""
         self._put(key, value, KEEP)
 
     # Pages of snapshots and migrations ----------------------------------------------------------

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final, TypeAlias
 
+from rafter_kv.data.values.relocation import Relocation
+
 PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
 """A snapshot chunk ends after the member that reaches one of these limits. The event loop waits
@@ -132,6 +134,10 @@ class Collection:
     def take_packed_part(self, part: list[Any]) -> None:
         """Like `take_part`, for the lists of `packed_parts`."""
         self.take_part(part)
+
+    def relocating(self) -> Relocation:
+        """Move the strings of a large collection in memory. Forks are not disturbed."""
+        return iter(())
 
     def allocations(self) -> list[Sized]:
         """Return its components, so that a large one can be freed incrementally.

@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from rafter_kv.data.values.collection import PART_BYTES
+from rafter_kv.data.values.relocation import Move, Relocation, relocating_strings
 from rafter_kv.data.values.untracked import untracked
 
 SHORT_BYTES_MAX: Final = 255
@@ -121,6 +122,19 @@ class Strings:
             other._long = untracked(self._long.copy())
         other._garbage_bytes = self._garbage_bytes
         return other
+
+    def relocating(self, move: Move | None) -> Relocation:
+        """Move the short strings in memory, and with `move` the long ones."""
+        self._data, self._offsets, self._is_shared = self._data[:], self._offsets[:], False
+        yield None
+        if move is not None:
+            yield from relocating_strings(self._long, move)
+
+    def share(self, index: int, string: bytes) -> None:
+        """Use an equal object for a string, if that is a long one."""
+        at: int = self._offsets[index]
+        if at < 0:
+            self._long[~at] = string
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally."""

@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from rafter_kv.data.values.id_table import SEQUENCE_BITS, SEQUENCE_MAX
+from rafter_kv.data.values.relocation import Relocation, relocating_strings
 
 CHUNK_ENTRIES_MAX: Final = 100
 """The entries appended to one chunk, including those removed since. It equals Redis's
@@ -102,6 +103,11 @@ class EntryChunk:
     def is_full(self) -> bool:
         """Whether further entries go to a new chunk."""
         return len(self._keys) + self.removed >= CHUNK_ENTRIES_MAX
+
+    def relocating(self) -> Relocation:
+        """Move the entries in memory."""
+        self._keys, self._places = self._keys[:], self._places[:]
+        return relocating_strings(self._blocks)
 
     def copy(self, generation: int) -> EntryChunk:
         """Return an equal chunk for the table of another generation."""

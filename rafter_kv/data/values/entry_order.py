@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, dump_array, load_array, load_strings
 from rafter_kv.data.values.order_chunks import ColumnChunk, OrderChunk, TupleChunk
+from rafter_kv.data.values.relocation import Move, Relocation
 
 ORDER_PART: Final = "order"
 _TUPLES_MAX: Final = 2048
@@ -167,6 +168,18 @@ class EntryOrder(Order):
         other._count, other._index = self._count, self._index.copy()
         other._shared = [True] * len(self._chunks)
         return other
+
+    def relocating(self, move: Move) -> Relocation:
+        """Move the columns in memory, and their long members with `move`."""
+        number = 0
+        while number < len(self._chunks):
+            chunk = self._chunks[number]
+            if isinstance(chunk, ColumnChunk):
+                yield from chunk.members.relocating(move)
+            if number < len(self._chunks):
+                self._lasts[number] = self._chunks[number].at(self._chunks[number].count - 1)
+            number += 1
+        self._cached = None
 
     def allocations(self) -> list[Sized]:
         """Return the chunks, so that they can be freed one by one."""

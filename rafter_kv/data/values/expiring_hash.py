@@ -11,6 +11,7 @@ from rafter_kv.data.values.collection import packed_memory
 from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
 from rafter_kv.data.values.packed_array import decode
+from rafter_kv.data.values.relocation import Relocation, relocated
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
 
@@ -181,6 +182,10 @@ class ExpiringHash(HashValue):
                 raise TypeError("the deadline of a field is a number of milliseconds")
             if deadline_ms:
                 self.set_deadline(field, deadline_ms)
+
+    def relocating(self) -> Relocation:
+        yield from self.table.relocating(relocated)
+        yield from self._deadlines.relocating()
 
     def allocations(self) -> list[Sized]:
         return self.table.allocations() + self._deadlines.allocations()

@@ -32,6 +32,7 @@ from rafter_kv.data.values.packed_array import (
     item_for,
     spliced,
 )
+from rafter_kv.data.values.relocation import Relocation, relocated, relocating_strings
 from rafter_kv.data.values.untracked import untracked
 
 
@@ -437,6 +438,19 @@ class ListValue(Collection):
             if type(element) is not bytes:
                 raise TypeError("the elements of a list are bytes")
             self.push(element, at_left=False)
+
+    def relocating(self) -> Relocation:
+        number = 0
+        while number < len(self._chunks):
+            chunk = self._chunks[number]
+            if isinstance(chunk, PackedChunk):
+                chunk.data = relocated(chunk.data)
+            elif isinstance(chunk, list):
+                yield from relocating_strings(chunk)
+            else:
+                self._chunks[number] = _frozen([relocated(each) for each in chunk])
+            number += 1
+            yield None
 
     def allocations(self) -> list[Sized]:
         return [*self._chunks]

@@ -15,6 +15,7 @@ from rafter_kv.data.values.columns import (
     load_array,
     load_strings,
 )
+from rafter_kv.data.values.relocation import Move, Relocation, relocated
 
 BUCKET_PART: Final = "bucket"
 _ENCODING: Final = "utf-16-le"
@@ -147,6 +148,12 @@ class MemberBucket(Bucket):
         if values is not None:
             other._values = values.copy() if isinstance(values, Strings) else values[:]
         return other
+
+    def relocating(self, move_member: Move | None) -> Relocation:
+        """See `Table.relocating`."""
+        yield from self.members.relocating(move_member)
+        if isinstance(self._values, Strings):
+            yield from self._values.relocating(relocated)
 
     def allocations(self) -> list[Sized]:
         return [self.members] if self._values is None else [self.members, self._values]

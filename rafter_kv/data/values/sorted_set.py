@@ -26,6 +26,7 @@ from rafter_kv.data.values.entry_order import ORDER_PART, EntryOrder, Order
 from rafter_kv.data.values.long_sort import sort_in_slices
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
+from rafter_kv.data.values.relocation import Relocation, relocated
 from rafter_kv.data.values.table import Table, TableCollection
 from rafter_kv.results import PAGE_VALUES, draining
 
@@ -367,6 +368,11 @@ class SortedSet(TableCollection):
                 self._order, self.is_compact = EntryOrder(), False
             long = [self._shared(member) for member in self.table.take_long()]
             self._order.take_packed_part(part, long)
+
+    def relocating(self) -> Relocation:
+        yield from self.table.relocating(relocated if self._order is None else None)
+        if self._order is not None:  # it shares the long members with the table
+            yield from self._order.relocating(self.table.relocate_member)
 
     def allocations(self) -> list[Sized]:
         order = self._order

@@ -14,6 +14,7 @@ from rafter_kv.data.values.entry_chunk import EntryChunk, pack_fields, unpack_fi
 from rafter_kv.data.values.entry_table import EntryTable
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.data.values.producers import Producers
+from rafter_kv.data.values.relocation import Relocation
 from rafter_kv.data.values.table import Table
 
 EMPTY_BYTES: Final = 900
@@ -399,6 +400,12 @@ class Stream(Collection):
                 raise ValueError(f"the group has no consumer {number}")
             name = self._restored_names[number]
             group.deliver(_joined(ms, sequence), name, time_ms, deliveries)
+
+    def relocating(self) -> Relocation:
+        number = 0
+        while number < len(self.entries.chunks):
+            yield from self.entries.chunks[number].relocating()
+            number += 1
 
     def allocations(self) -> list[Sized]:
         allocations = [*self.entries.allocations()]

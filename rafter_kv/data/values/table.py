@@ -45,6 +45,7 @@ from rafter_kv.data.values.member_bucket import (
     load_bucket,
     tag_of,
 )
+from rafter_kv.data.values.relocation import Move, Relocation, relocated
 
 BUCKET_MEMBERS_MAX: Final = 1024
 """Members in a bucket, on average, before the next bucket splits."""
@@ -467,6 +468,23 @@ class Table:
         """The cost of changing one member."""
         return CHANGE_COST if self._owned is None else SHARED_COST
 
+    def relocating(self, move_member: Move | None) -> Relocation:
+        """Move the columns in memory. Without `move_member`, long members stay."""
+        number = 0
+        while number < len(self._buckets):
+            bucket = self._buckets[number]
+            if isinstance(bucket, MemberBucket):
+                yield from bucket.relocating(move_member)
+            number += 1
+
+    def relocate_member(self, member: bytes) -> bytes:
+        """Move a long member in memory, and return its new object."""
+        digest, moved = self._digest(member), relocated(member)
+        bucket = self._buckets[self._number_for(digest)]
+        if isinstance(bucket, MemberBucket) and (index := bucket.find(member, digest)) >= 0:
+            bucket.members.share(index, moved)
+        return moved
+
     def allocations(self) -> list[Sized]:
         """Return the buckets, so that they can be freed one by one."""
         return [*self._buckets]
@@ -614,6 +632,9 @@ class TableCollection(Collection):
             self._bytes += self.table.take_packed_part(part)
         else:
             self.take_part(part)
+
+    def relocating(self) -> Relocation:
+        return self.table.relocating(relocated)
 
     def allocations(self) -> list[Sized]:
         return self.table.allocations()

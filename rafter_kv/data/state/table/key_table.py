@@ -36,6 +36,7 @@ from rafter_kv.data.types.data_type import ESCAPE, STRING_KIND
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.relocation import Relocation, relocated, relocating_strings
 from rafter_kv.slots import slot_of
 
 KEY_BYTES: Final = 140
@@ -350,6 +351,19 @@ class KeyTable:
         if not 0 <= number < BUCKET_COUNT or self.objects[number]:
             raise ValueError(f"unexpected pages for bucket {number}")
         self.pages.load(number, first, pages)
+
+    def relocating_pages(self, number: int) -> Relocation:
+        """Move the pages of a bucket in memory."""
+        bucket = self.pages.buckets[number]
+        return relocating_strings(bucket.pages if bucket.count else [])
+
+    def relocate_keys(self, number: int) -> dict[bytes, bytes]:
+        """Move the names and deadlines of a bucket's objects; return each name's new object."""
+        if self.objects[number]:
+            self.objects[number] = {relocated(key): v for key, v in self.objects[number].items()}
+        names = {key: key for key in self.objects[number]}
+        self.object_deadlines.relocate(number, names)
+        return names
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally once the table is dropped. It stays readable."""

@@ -1,0 +1,57 @@
+"""Moves all keys and values of a keyspace in memory. The replicated state does not change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import msgpack
+
+from rafter_kv.data.state.key_frames import chunked_parts
+from rafter_kv.data.state.stored_keys import StoredKeys
+from rafter_kv.data.state.table.hashing import BUCKET_COUNT
+from rafter_kv.data.values.collection import Collection
+from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.relocation import Relocation, fill_free_lists, relocated
+
+_REBUILT_BYTES_MAX: Final = 32 << 10
+"""Much of such a collection is small objects, which move only if it is built anew."""
+
+
+def defragmenting(keys: StoredKeys) -> Relocation:
+    """Move the data. Advance it only between entries, and while the keyspace is not frozen."""
+    for number in range(BUCKET_COUNT):
+        yield from keys.table.relocating_pages(number)
+        names = keys.table.relocate_keys(number)
+        if keys.field_deadlines is not None:
+            keys.field_deadlines.relocate(number, names)
+        for key in names.values():
+            yield from _moving_value(keys, key)
+            yield None
+
+
+def _moving_value(keys: StoredKeys, key: bytes) -> Relocation:
+    value = keys.table.get_object(key)
+    if isinstance(value, bytes):
+        keys.exchange(key, relocated(value))
+    elif isinstance(value, PackedCollection):
+        keys.exchange(key, PackedCollection(value.number, relocated(value.data)))
+    elif value is None or value.readers:
+        return
+    elif value.counted_bytes <= _REBUILT_BYTES_MAX:
+        keys.exchange(key, _rebuilt(value))
+        fill_free_lists()
+    else:
+        for _ in value.relocating():
+            yield None
+            if keys.table.get_object(key) is not value:
+                return
+
+
+def _rebuilt(value: Collection) -> Collection:
+    """Return an idle copy, as a replica would load it from a snapshot."""
+    copy = type(value)()
+    for part in chunked_parts(value, True):
+        copy.take_packed_part(msgpack.decode(msgpack.encode(part)))
+    if not copy.is_packable:
+        copy.compact()
+    return copy

@@ -1,0 +1,65 @@
+"""Keeps the resident memory of a shard process close to the size of its data."""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafterd.counters import Counter
+from rafterd.multiraft.engine.replica import Replica
+from rafterd.shard.cycle_collector import CycleCollector
+from rafterd.shard.defragmenter import Defragmenter
+from rafterd.shard.free_pools import FreePools
+from rafterd.shard.interpreter import malloc_trim
+from rafterd.shard.process_metrics import ProcessMetrics
+
+
+class Reclaimer:
+    """Collects reference cycles and defragments, on the shard's event loop."""
+
+    def __init__(
+        self,
+        counters: memoryview,
+        metrics: ProcessMetrics,
+        replicas: Mapping[int, Replica],
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
+        self._counters = counters
+        self._metrics = metrics
+        self._replicas = replicas
+        self._collector = CycleCollector()
+        self._pools = FreePools(metrics.mapped_bytes)
+        self._defragmenter = Defragmenter(
+            measure=self._measure, make_pass=self._defragmenting, call_later=loop.call_later
+        )
+
+    def poll(self) -> None:
+        """Do what is due. Call it whenever the memory counters have been published."""
+        found = self._collector.poll(self._counters[Counter.MEMORY_BYTES])
+        self._counters[Counter.GARBAGE_OBJECTS_TOTAL] += found
+        self._pools.poll()
+        self._defragmenter.poll()
+
+    def _measure(self) -> tuple[int, int]:
+        counters = self._counters
+        data_bytes = counters[Counter.MEMORY_DATA_BYTES]
+        other_bytes = counters[Counter.WAL_TAIL_BYTES] + counters[Counter.CLIENT_BACKLOG_BYTES]
+        return data_bytes, max(0, counters[Counter.MEMORY_GROWTH_BYTES] - data_bytes - other_bytes)
+
+    def _defragmenting(self) -> Iterator[bool | None]:
+        yield from moving_data(self._replicas)
+        yield from self._pools.parking()
+        malloc_trim()
+        self._metrics.publish_memory()
+        self._counters[Counter.DEFRAGMENTATIONS_TOTAL] += 1
+
+
+def moving_data(replicas: Mapping[int, Replica]) -> Iterator[bool]:
+    """Move the data of all groups. Yields whether it has to wait."""
+    for group in [*replicas]:
+        replica = replicas.get(group)
+        if replica is not None and isinstance(replica.machine, KeyValueMachine):
+            work = replica.machine.defragmenting()
+            while not (replica.is_condemned or replica.is_installing):
+                if (must_wait := next(work, None)) is None:
+                    break
+                yield must_wait

@@ -1,0 +1,98 @@
+"""Defragmentation moves the data in memory, and no client or replica can tell."""
+
+import gc
+from itertools import islice
+from random import Random
+
+import pytest
+
+from rafter_kv.data.machine.machine import KeyValueMachine
+from tests.kv.data.machine.kit import Log, read, restored, write
+
+# By type: commands that add a member, remove one, and read all. @ is a number, and # a member.
+TYPES = {
+    "string": (b"SET k@ # PX 9@", b"DEL k@", b"DBSIZE"),
+    "json": (b'JSON.SET k@ $ "####"', b"DEL k@", b"JSON.GET k1"),
+    "list": (b"RPUSH k #", b"LPOP k", b"LRANGE k 0 99"),
+    "set": (b"SADD k #", b"SPOP k", b"SSCAN k 0"),
+    "hash": (b"HSET k f@ #", b"HDEL k f@", b"HSCAN k 0"),
+    "ttl hash": (b"HSETEX k PX 9@ FIELDS 1 f@ #", b"HDEL k f@", b"HSCAN k 0"),
+    "zset": (b"ZADD k @ #", b"ZPOPMAX k", b"ZRANGE k 0 99"),
+    "stream": (b"XADD k * f #", b"XREADGROUP GROUP g c@ COUNT 1 STREAMS k >", b"XPENDING k g"),
+}
+
+
+def line(template: bytes, number: int, size_bytes: int) -> bytes:
+    member = (b"%d" % number).ljust(size_bytes, b".")
+    return template.replace(b"@", b"%d" % number).replace(b"#", member)
+
+
+def filled(kind: str, count: int, size_bytes: int) -> tuple[KeyValueMachine, Log]:
+    machine, log = KeyValueMachine(), Log()
+    write(machine, log, 1, *[line(TYPES[kind][0], number, size_bytes) for number in range(count)])
+    write(machine, log, 1, b"XGROUP|CREATE CREATE k g 0", b"PEXPIRE k 90000")
+    while machine.rest(0):
+        pass
+    return machine, log
+
+
+def stored_strings(machine: KeyValueMachine) -> dict[int, bytes]:
+    """Return the objects that hold members, by their addresses."""
+    table = machine._databases.first.table
+    found, waiting = {}, [table.objects, table.pages.buckets]
+    while waiting:
+        each = waiting.pop()
+        if isinstance(each, bytes) and b"....." in each:
+            found[id(each)] = each
+        elif not isinstance(each, type):
+            waiting += gc.get_referents(each)
+    return found
+
+
+@pytest.mark.parametrize("count", [60, pytest.param(1500, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kind", TYPES)
+def test_every_member_moves_and_none_is_stored_twice(kind: str, count: int) -> None:
+    machine, _ = filled(kind, count, 400)
+    digest, before = machine.hash(), stored_strings(machine)
+    assert not any(machine.defragmenting())
+    after = stored_strings(machine)
+    assert not before.keys() & after.keys()
+    assert 0 < len(after) <= len(before)
+    assert machine.hash() == digest
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "size_bytes"), [(5, 3000), (300, 8), (1300, 30), (1300, 300)])
+@pytest.mark.parametrize("kind", TYPES)
+def test_a_replica_that_defragments_between_writes_stays_equal(
+    kind: str, count: int, size_bytes: int
+) -> None:
+    (machine, log), draw = filled(kind, count, size_bytes), Random(1)
+    other, other_log = filled(kind, count, size_bytes)
+    for _ in islice(machine.defragmenting(), 500):
+        changes = [line(each, draw.randrange(2 * count), size_bytes) for each in TYPES[kind][:2]]
+        assert write(machine, log, 2, *changes) == write(other, other_log, 2, *changes)
+    for now_ms in (2, 950, 100_000):
+        lines = TYPES[kind][2], b"PTTL k"
+        assert write(machine, log, now_ms, b"SET a 1", *lines) == write(
+            other, other_log, now_ms, b"SET a 1", *lines
+        )
+        assert restored(machine).hash() == other.hash()
+
+
+def test_it_waits_for_a_snapshot_which_would_keep_the_old_copies() -> None:
+    machine, _ = filled("list", 60, 400)
+    work, frozen = machine.defragmenting(), machine.prepare_snapshot()
+    assert all(next(work) for _ in range(5))
+    b"".join(machine.save_snapshot(frozen))
+    assert not any(work)
+
+
+@pytest.mark.parametrize("removal", [b"FLUSHALL", b"DEL k", b"SWAPDB 0 1"])
+def test_a_key_that_is_removed_while_it_moves_stays_away(removal: bytes) -> None:
+    machine, log = filled("list", 200, 400)
+    work = machine.defragmenting()
+    next(work)
+    write(machine, log, 2, removal)
+    assert not any(work)
+    assert read(machine, 2, b"EXISTS k") == [0]
