@@ -31,6 +31,19 @@ class Counter(engine.Counter):
     LOOP_LAG_MICROSECONDS_MAX = counter(
         "Longest recent delay of the event loop.", "event_loop_lag_seconds", divisor=1e6
     )
+    BUSY_PERCENT = counter(
+        "Recent share of time in which the event loop worked or waited for a CPU.",
+        "event_loop_busy_ratio",
+        divisor=100,
+    )
+    QUEUE_MS = counter(
+        "Recent age of the oldest command that queues for a saturated leader.",
+        "queue_delay_seconds",
+        divisor=1e3,
+    )
+    IS_SATURATED = counter(
+        "1 while the event loop hardly rests, or commands queue for a leader.", "shard_saturated"
+    )
 
     # Clients
     CLIENTS = counter("Client connections open.", info="Clients.connected_clients")

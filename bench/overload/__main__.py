@@ -62,6 +62,10 @@ def measure(name: str, work: Work, kind: type[Clients], factor: float, seconds: 
         offered, goodput, p99 = uvloop.run(
             offer(clients, factor * work.capacity, seconds, drains=drains)
         )
+    if offered < 0.9 * factor * work.capacity:
+        print(
+            f"{name}: the clients reached a load of {offered / work.capacity:.1f}, not {factor:g}"
+        )
     return Point(offered / work.capacity, goodput / work.capacity, p99)
 
 

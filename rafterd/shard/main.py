@@ -8,6 +8,7 @@ import asyncio
 import logging
 import os
 import signal
+import time
 
 import uvloop
 
@@ -26,6 +27,7 @@ from rafterd.shard.control import (
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
 from rafterd.shard.process_metrics import ProcessMetrics
 from rafterd.shard.reclaimer import Reclaimer
+from rafterd.shard.saturation import Clocks, SaturationGauge, busy_clock
 from rafterd.shard.services import ShardServices
 from rafterd.shard.startup import is_disk_full_error, wait_for_disk_space
 
@@ -81,11 +83,13 @@ class ShardMain:
         self._next_heartbeat_seconds = 0.0
         self._next_slow_publish_seconds = 0.0
         self._metrics = ProcessMetrics(self._counters, boot.shared.shards)
+        self._saturation = SaturationGauge(self._counters)
 
     async def run(self) -> int:
         """Run the shard from its start to its end; return the exit code."""
         boot = self._boot
         self._loop = asyncio.get_running_loop()
+        self._busy_seconds = busy_clock(self._loop)
         self._ended = self._loop.create_future()
         self._loop.set_exception_handler(self._on_exception)
         self._counters[Counter.PID] = os.getpid()
@@ -150,6 +154,9 @@ class ShardMain:
             self._next_slow_publish_seconds = now_seconds + SLOW_PUBLISH_SECONDS
             self._metrics.publish_time()
             self._services.housekeep()
+            if self._is_serving:
+                clocks = Clocks(time.monotonic(), self._busy_seconds(), time.thread_time())
+                self._saturation.measure(clocks, 0.0)
         if not self._is_serving:
             self._serve_when_replayed()
         if self._is_draining:

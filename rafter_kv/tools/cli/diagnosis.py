@@ -27,6 +27,10 @@ _REPAIR: Final = (
     "A damaged replica is rebuilt automatically if a majority of its group is healthy. If this "
     "lasts, see `repair is blocked` in its node's log; without a majority, use `rafterd recover`."
 )
+_SATURATION_ADVICE: Final = (
+    "Find the load with `rafter-cli top`, then reduce it or add CPU: see "
+    "docs/guides/monitoring.md#saturation."
+)
 _ALARMS: Final = {
     "disk_full": ("has a full disk", "Free disk space: a full node refuses writes."),
     "map_damaged": ("has a damaged replica of group 0", _REPAIR),
@@ -51,7 +55,7 @@ class Diagnosis(NamedTuple):
     """What an operator needs to read first."""
 
     verdict: str
-    """Healthy, Degraded or Unavailable."""
+    """Healthy, Saturated, Degraded or Unavailable. Only the last two have problems."""
     problems: list[str]
     advice: list[str]
     warnings: list[str]
@@ -66,8 +70,12 @@ def diagnose(status: ClusterStatus) -> Diagnosis:
     has_unserved_slots = any(each.get("slot_count", 1) for each in status.groups_without_leader())
     if has_unserved_slots or not status.groups or groups_without_quorum(status):
         verdict = "Unavailable"
+    elif problems:
+        verdict = "Degraded"
+    elif any(_saturation(status)):
+        verdict, advice = "Saturated", [_SATURATION_ADVICE]
     else:
-        verdict = "Degraded" if problems else "Healthy"
+        verdict = "Healthy"
     return Diagnosis(verdict, [each.text for each in problems], advice, warnings_of(status))
 
 
@@ -81,7 +89,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) 
 
 def warnings_of(status: ClusterStatus) -> list[str]:
     """Return a line for each risk that does not make the cluster unhealthy."""
-    found = [*_expiring(status, EXPIRY_WARNING_DAYS), *room_advice(status)]
+    found = [*_saturation(status), *_expiring(status, EXPIRY_WARNING_DAYS), *room_advice(status)]
     zones = {cell_text(row.get("zone")) for row in status.nodes}
     if (critical := critical_zones(status)) and not problems_of(status):
         found.append(
@@ -209,6 +217,18 @@ def _backup_problems(status: ClusterStatus) -> Iterator[Problem]:
             yield Problem(text, "Read the archiver's log.")
     if status.others.get("drill_failed"):
         yield Problem("the last restore drill failed", "Read the drill's log.")
+
+
+def _saturation(status: ClusterStatus) -> Iterator[str]:
+    """Yield a line for each node with saturated shards, with their worst figures."""
+    saturated = [row for row in status.shards if row.get("saturated")]
+    for node in sorted({number_of(row.get("node")) for row in saturated}):
+        shards, percents, delays = (
+            [number_of(row.get(field)) for row in saturated if row.get("node") == node]
+            for field in ("shard", "busy_percent", "queue_ms")
+        )
+        queue = f", and commands queue {max(delays):,} ms for a leader" if any(delays) else ""
+        yield f"shard {listed(shards)} of node {node} is saturated: {max(percents)}% busy{queue}"
 
 
 def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:

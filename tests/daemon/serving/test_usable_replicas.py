@@ -11,7 +11,7 @@ import pytest
 
 from rafter_kv.client.cluster_status import ClusterStatus, parse_status
 from rafter_kv.results import finish
-from rafter_kv.tools.cli.diagnosis import problems_of
+from rafter_kv.tools.cli.diagnosis import diagnose, problems_of
 from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum, survival_text
 from rafter_transport.registry import Registry
 from rafterd.cluster_map.places import Places
@@ -275,3 +275,15 @@ def test_voters_that_do_not_fit_into_the_counters_are_unknown() -> None:
     voters = [1, 2, 3, 4, 5, 6, 7, 65535]
     assert unpack_nodes(*pack_nodes(voters)) == {*voters}
     assert unpack_nodes(*pack_nodes([*voters, 9])) == set()
+
+
+def test_saturation_is_shown_but_fails_neither_health_nor_readiness(nodes: Nodes) -> None:
+    nodes.second(9, 9, 9)
+    assert diagnose(nodes.status()).verdict == "Healthy"
+    words = nodes.shared[3].counter_words(0)
+    words[Counter.BUSY_PERCENT], words[Counter.QUEUE_MS], words[Counter.IS_SATURATED] = 98, 200, 1
+    found = diagnose(nodes.status())
+    assert (found.verdict, problems_of(nodes.status()), nodes.is_ready()) == ("Saturated", [], True)
+    assert found.warnings == [
+        "shard 0 of node 3 is saturated: 98% busy, and commands queue 200 ms for a leader"
+    ]
