@@ -4,6 +4,7 @@ from enum import IntEnum
 from operator import itemgetter
 
 from rafter_kv.data.state.databases import DATABASES
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafterd.multiraft import counters as engine
 from rafterd.multiraft import shared
 from rafterd.multiraft.counters import CounterTable, counter
@@ -77,6 +78,8 @@ class Counter(engine.Counter):
     REPLIES_DROPPED_TOTAL = counter(
         "Reads that were deferred because of large replies, and then evaluated again."
     )
+    WAIT_MICROSECONDS_TOTAL = counter(width=len(WaitReason))
+    BUSY_REPLIES_TOTAL = counter(width=len(WaitReason))
     COMMANDS_PER_SECOND = counter(info="Stats.instantaneous_ops_per_sec")
     CLIENT_BYTES_RECEIVED_PER_SECOND = counter()
     CLIENT_BYTES_SENT_PER_SECOND = counter()

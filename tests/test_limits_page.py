@@ -169,7 +169,7 @@ SOURCE: dict[str, list[float]] = {
     "Reducers": [parts.RESULTS_MAX, steps.SAMPLE_MAX],
     "Results of functions": [search_functions.STRING_BYTES_MAX, search_functions._PARTS_MAX],
     "[Long searches]": [portions.SEARCHES_MAX],
-    "Wait for an index": [searches.POLL_SECONDS * searches.POLLS_MAX[protocol.BUILDING]],
+    "Wait for an index": [searches.WAIT_SECONDS[protocol.BUILDING]],
     "Node IDs": [config.NODE_ID_MAX, config.GROUPS_MAX],
     "Members of a group": [membership.MEMBERS_MAX],
     "Command; result": [group.COMMAND_BYTES_MAX, values.PACKED_VALUE_BYTES_MAX],

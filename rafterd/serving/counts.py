@@ -141,6 +141,8 @@ class ClientCounts(CountReader):
         counters[Counter.CLIENT_BYTES_SENT_TOTAL] = statistics.reply_bytes
         counters[Counter.CLIENT_READS_TOTAL] = statistics.reads
         counters[Counter.CLIENT_WRITES_TOTAL] = statistics.writes
+        for reason, count in statistics.refusals.items():
+            counters[Counter.BUSY_REPLIES_TOTAL + reason.value] = count
         subscriptions = self._messages.subscriptions
         counters[Counter.CHANNELS] = subscriptions.name_count(CHANNEL)
         counters[Counter.PATTERNS] = subscriptions.name_count(PATTERN)

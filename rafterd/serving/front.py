@@ -56,6 +56,7 @@ from rafterd.serving.node_watch import NodeWatch
 from rafterd.serving.part_requests import PartRequests
 from rafterd.serving.quorum_guard import QuorumGuard
 from rafterd.serving.shard_queries import ShardLinks
+from rafterd.serving.wait_sampler import WaitSampler
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -167,6 +168,7 @@ class ClientFront:
         self.settings = parameter_values(config)
         """The settings in force, by their names in CONFIG GET. Replaced when one changes."""
         self._budget = self._make_budget(router)
+        self.waits = self._make_sampler(router)
         self.watch = self._make_watch(links, call_later)
         self.client_ids, self._places = ClientIds(config.node.id, shard, shared.shards), places
 
@@ -220,6 +222,15 @@ class ClientFront:
         self.counts.on_sample = budget.poll
         self.coordinator.environment.free_bytes = budget.free_bytes
         return budget
+
+    def _make_sampler(self, router: KvRouter) -> WaitSampler:
+        self.clients.wait_reporters = [
+            router.report_waits,
+            self._router.report_waits,
+            self.coordinator.report_waits,
+        ]
+        counters = self._shared.counter_words(self._shard)
+        return WaitSampler(self.clients, counters, self._now_seconds())
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(

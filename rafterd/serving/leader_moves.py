@@ -9,12 +9,13 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rafter_core.sessions.completion import Completion, deliver
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafterd.multiraft.leaders.leadership import Leadership
 from rafterd.multiraft.shared import SharedState
 
 MOVES_MAX: Final = 64
 """The number of moves that one shard may wait for; it refuses further ones."""
-POLLS_MAX: Final = 80
+WAIT_SECONDS: Final = 4.0
 POLL_SECONDS: Final = 0.05
 
 
@@ -28,6 +29,7 @@ class LeaderMoves:
     members: Callable[[int], Iterable[int]]
     shared: SharedState
     leadership: Leadership
+    now_seconds: Callable[[], float]
     call_later: Callable[..., Any]
     schedule: Callable[[], None]
 
@@ -41,7 +43,9 @@ class LeaderMoves:
             self._deliver(slot, position, refusal)
             return
         self._pending += 1
-        self._poll(group, node, slot, position, False, POLLS_MAX)
+        self._poll(
+            group, node, slot, position, False, PollDeadline(WAIT_SECONDS, self.now_seconds())
+        )
 
     def _refusal(self, group: int, node: int) -> str:
         if not 1 <= group <= self.shared.groups:
@@ -54,16 +58,23 @@ class LeaderMoves:
         return ""
 
     def _poll(
-        self, group: int, node: int, slot: Completion, position: int, is_requested: bool, left: int
+        self,
+        group: int,
+        node: int,
+        slot: Completion,
+        position: int,
+        is_requested: bool,
+        deadline: PollDeadline,
     ) -> None:
         # A node that leads already gets the request too, so that the group stays there.
         is_requested = is_requested or self.leadership.request_takeover(node, group)
         if is_requested and self.shared.newest_route(group)[0] == node:
             answer = "+OK"
-        elif left:
+        elif not deadline.has_passed(self.now_seconds()):
             self.schedule()
+            seconds = deadline.pause(POLL_SECONDS)
             self.call_later(
-                POLL_SECONDS, self._poll, group, node, slot, position, is_requested, left - 1
+                seconds, self._poll, group, node, slot, position, is_requested, deadline
             )
             return
         elif is_requested:

@@ -323,6 +323,7 @@ class ShardServices:
                 members=self.places.members,
                 shared=self._shared,
                 leadership=host.leadership,
+                now_seconds=self._loop.time,
                 call_later=self._loop.call_later,
                 schedule=self.engine.schedule,
             ),
@@ -478,6 +479,7 @@ class ShardServices:
         if not is_up and shard == 0 and node != self._config.node.id:
             # The clients of a crashed master ask at once, and some retry a stale answer forever.
             self._sentinel.poll()
+        self.front.waits.poll(self._loop.time())
 
     def tell(self, event: GroupEvent) -> None:
         """Forget a group that is out of service. Its other replicas still serve it."""
@@ -567,6 +569,7 @@ class ShardServices:
         self.expiration.expire_due_keys()
         self._evictor.rules.set_time(int(self._loop.time() * 1000))
         self._sentinel.poll()
+        self.front.waits.poll(self._loop.time())
 
     def is_idle(self) -> bool:
         """Return whether `advance_members` and `publish` have had nothing to do for a while."""

@@ -31,6 +31,7 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
     REJECTED,
     bucket_of,
 )
+from rafter_kv.server.front_end.wait_reasons import LABELS
 from rafterd import __version__
 from rafterd.config.expiry import TLS_FILES
 from rafterd.config.schema import Config
@@ -96,6 +97,7 @@ class NodeCollector(Collector):
         yield from self._collect_shard_health()
         yield from self._collect_shards()
         yield from collect_client_metrics(self._counts)
+        yield from self._collect_waits()
         yield from self._collect_groups()
         yield from self._collect_peers()
 
@@ -151,6 +153,24 @@ class NodeCollector(Collector):
             seconds = words[Counter.WAL_SYNC_MICROSECONDS_TOTAL] / 1e6
             syncs.add_metric(labels, words[Counter.WAL_SYNCS_TOTAL], seconds)
         yield syncs
+
+    def _collect_waits(self) -> Iterator[Metric]:
+        waits = CounterMetricFamily(
+            "rafter_client_wait_seconds",
+            "Time that connections have waited, from samples. Its rate is the number that wait.",
+            labels=["reason"],
+        )
+        refusals = CounterMetricFamily(
+            "rafter_busy_replies", "Commands refused with -BUSY.", labels=["reason"]
+        )
+        shards = [self._shared.counter_words(at) for at in range(self._shared.shards)]
+        for at, label in enumerate(LABELS):
+            microseconds = sum(words[Counter.WAIT_MICROSECONDS_TOTAL + at] for words in shards)
+            waits.add_metric([label], microseconds / 1e6)
+            count = sum(words[Counter.BUSY_REPLIES_TOTAL + at] for words in shards)
+            refusals.add_metric([label], count)
+        yield waits
+        yield refusals
 
     def _collect_groups(self) -> Iterator[Metric]:
         has_leader = GaugeMetricFamily(

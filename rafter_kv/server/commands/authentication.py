@@ -15,8 +15,9 @@ from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server.commands.client_line import log_refusal
 from rafter_kv.server.commands.local_command import NO_SCRIPT, server_commands
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
-from rafter_kv.server.front_end.connection_state import Event, HoldReason
+from rafter_kv.server.front_end.connection_state import Event
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result
@@ -86,7 +87,7 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
 def _refuse_held(connection: ClientConnection) -> Result:
     """Refuse a login by a user who may be guessing another's password; later commands wait."""
     slot, position = connection.own_slot(), connection.current_position
-    hold = connection.hold(HoldReason.WRONG_PASSWORD)
+    hold = connection.hold(WaitReason.WRONG_PASSWORD)
 
     def refuse() -> None:
         deliver((slot,), (position,), (_WRONG_CREDENTIALS,))

@@ -11,8 +11,14 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
 
-def client_line(client: ClientConnection, now: float, command: bytes | None) -> bytes:
-    """Describe a client with Redis's fields, in order. Inapplicable fields are zero."""
+def client_line(
+    client: ClientConnection, now: float, command: bytes | None, wait: str = ""
+) -> bytes:
+    """Describe a client with Redis's fields, in order. Inapplicable fields are zero.
+
+    `wait` adds a field of that name. It is for CLIENT LIST alone: some libraries parse the line
+    of CLIENT INFO and ACL LOG, and reject unknown fields.
+    """
     name = command or client.last_name[:32].lower() or b"NULL"
     printable = bytes(byte if 33 <= byte <= 126 else 63 for byte in name)
     subscriptions = ((),) * KINDS if client.subscriptions is None else client.subscriptions.names
@@ -52,6 +58,8 @@ def client_line(client: ClientConnection, now: float, command: bytes | None) -> 
         (b"lib-name", client.library_name),
         (b"lib-ver", client.library_version),
     )
+    if wait:
+        fields += ((b"wait", wait),)
     return (
         b" ".join(
             key + b"=" + (value if isinstance(value, bytes) else str(value).encode())

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server.commands.client_line import client_line
 from rafter_kv.server.front_end.monitoring.command_watch import Later
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import LABELS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,7 +48,8 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
     def list_clients(arguments: list[Any]) -> Later:
         asking, filters = arguments
         chosen = _choose(front_end, filters)
-        return Later(lambda finish: front_end.slices.begin(_lines(chosen, asking, finish)))
+        waits = _waits(front_end, chosen)
+        return Later(lambda finish: front_end.slices.begin(_lines(chosen, waits, asking, finish)))
 
     def kill_clients(arguments: list[Any]) -> int:
         asking, skips_asking, filters = arguments
@@ -102,12 +105,23 @@ def _fits(client: ClientConnection, option: bytes, value: bytes) -> bool:
     return address.encode() == value
 
 
-def _lines(chosen: list[ClientConnection], asking: int, finish: Callable[[Any], object]) -> Work:
+def _waits(front_end: FrontEnd, clients: list[ClientConnection]) -> list[str]:
+    """Name what each client waits for. In one step, since a survey is soon outdated."""
+    survey = WaitSurvey(front_end.clients.wait_reporters)
+    return [
+        LABELS[survey.reason_of(client, own).value] if (own := client.wait_reasons()) else "none"
+        for client in clients
+    ]
+
+
+def _lines(
+    chosen: list[ClientConnection], waits: list[str], asking: int, finish: Callable[[Any], object]
+) -> Work:
     """Make a line for each client. There may be thousands."""
     now = monotonic()
     lines = []
-    for client in chosen:
+    for client, wait in zip(chosen, waits, strict=True):
         command = b"client|list" if client.client_id == asking else None
-        lines.append(client_line(client, now, command))
+        lines.append(client_line(client, now, command, wait))
         yield _LINE_STEPS
     finish(b"".join(lines))

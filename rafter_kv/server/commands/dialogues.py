@@ -11,8 +11,8 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError, is_error
 from rafter_kv.server.front_end.acl.user import INTERNAL
-from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     import asyncio as asyncio  # noqa: PLC0414 - re-exported
@@ -47,7 +47,7 @@ def run_as_task(connection: ClientConnection, work: Callable[[], Awaitable[Resul
     It starts when earlier commands are answered, and later ones wait. Not for use within MULTI.
     """
     slot, position = connection.own_slot(), connection.current_position
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
 
     async def run() -> None:
         result: Result = "-ERR the command was aborted; see the node's log"

@@ -11,8 +11,9 @@ from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import LongCommand, Result
 from rafter_kv.server.front_end.acl.user_list import ClusterSettings, Finish
-from rafter_kv.server.front_end.connection_state import HoldReason, Stage
+from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -40,7 +41,7 @@ def incremental(
 def _continue(connection: ClientConnection, rest: LongCommand) -> Result:
     slot, position = connection.own_slot(), connection.current_position
     is_outside_multi = not connection.state.is_held
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
 
     def run() -> Work:
         work = timed(rest.executed(), monotonic, slot.times, position)
@@ -87,7 +88,7 @@ def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
 def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:
     """Begin a change. The client's next commands wait for it, except those of its MULTI."""
     slot, position = connection.own_slot(), connection.current_position
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
 
     def finish(reply: Result) -> None:
         deliver((slot,), (position,), (reply,))

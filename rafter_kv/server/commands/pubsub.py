@@ -20,7 +20,7 @@ from rafter_kv.results import finish, unfit_subcommand
 from rafter_kv.server.commands.local_command import server_commands
 from rafter_kv.server.commands.permissions import recheck
 from rafter_kv.server.front_end.client_memory import OVER_QUOTA
-from rafter_kv.server.front_end.connection_state import HoldReason, Stage
+from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Gather, SilentSlot
 from rafter_kv.server.front_end.message_hub import (
     CHANNEL,
@@ -29,6 +29,7 @@ from rafter_kv.server.front_end.message_hub import (
     SHARD_CHANNEL,
     subscription_bytes,
 )
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -116,7 +117,7 @@ def _by_page(
         return (None if check is None else finish(check)) or run(names, slot, position)
     starts = [*range(0, len(names), _NAMES_PER_PAGE)]
     gather = Gather(slot, position, len(starts), combine, False)
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
 
     def run_pages() -> Work:
         error = None if check is None else (yield from check)

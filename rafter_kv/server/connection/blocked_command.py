@@ -14,8 +14,9 @@ from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.reply_queue import ReplyQueue
 from rafter_kv.server.connection.request_reader import INPUT_CHUNK_BYTES
 from rafter_kv.server.connection.shown_commands import show_waiting
-from rafter_kv.server.front_end.connection_state import Client, ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import Client, ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
@@ -42,7 +43,7 @@ class BlockedCommand:
         state = connection.state
         assert connection.blocked is None, "a command blocks while another does"
         show_waiting(connection, self._replies.slots[-1])
-        connection.blocked, self._hold = waiter, connection.hold(HoldReason.BLOCKING_COMMAND)
+        connection.blocked, self._hold = waiter, connection.hold(WaitReason.BLOCKING_COMMAND)
         if state.client is not Client.SENDING or not state.is_open:
             # The connection began to close while the command was held back.
             connection.call_later(0.0, connection.close_after_replies)

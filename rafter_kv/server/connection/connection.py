@@ -57,11 +57,11 @@ from rafter_kv.server.front_end.connection_state import (
     Client,
     ConnectionHold,
     Event,
-    HoldReason,
     Stage,
 )
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -249,15 +249,25 @@ class RespConnection(ClientConnection):
 
     # Input that waits -------------------------------------------------------------------------
 
-    def hold(self, reason: HoldReason) -> ConnectionHold:
+    def hold(self, reason: WaitReason) -> ConnectionHold:
         if self.state.is_stranger:
             self._flow.pause()  # others mostly send nothing before the reply: see `RequestReader`
         return ConnectionHold(self.state, reason, self._resume)
 
+    def wait_reasons(self) -> list[WaitReason]:
+        reasons, slots = [*self.state.holds], self._replies.slots
+        if self._flow.is_blocked:
+            reasons.append(WaitReason.SLOW_READER)
+        if self._flow.lacks_memory:
+            reasons.append(WaitReason.CLIENT_MEMORY)
+        if slots:
+            reasons.append(WaitReason.COMMAND if slots[0].waiting else WaitReason.TURN)
+        return reasons
+
     def pause_commands(self) -> None:
         slot = self.own_slot()
         if slot is self._replies.slots[-1] and len(slot.replies) > self.current_position + 1:
-            self.call_later(0.0, self.hold(HoldReason.TURN).end)
+            self.call_later(0.0, self.hold(WaitReason.TURN).end)
 
     def when_first(self, action: Callable[[], None]) -> None:
         slots = self._replies.slots  # a lost connection has none

@@ -50,12 +50,13 @@ from rafter_kv.server.connection.tracked_commands import (
     valid_spec,
 )
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slots import slot_of
 
 
@@ -139,17 +140,17 @@ class CommandDispatcher:
         while True:
             if self._turns.is_over():
                 self.held, self.held_bytes = commands, request_bytes
-                self._turns.wait(connection.hold(HoldReason.TURN).end)
+                self._turns.wait(connection.hold(WaitReason.TURN).end)
                 return
             if not self._flow.may_dispatch:
                 self.held, self.held_bytes = commands, request_bytes
-                self._window_hold = connection.hold(HoldReason.WINDOW)
+                self._window_hold = connection.hold(WaitReason.WINDOW)
                 return
             order = self.order
             is_alone = self._is_barrier(connection, commands[0])
             if is_alone and replies.is_waiting():
                 self.held, self.held_bytes = commands, request_bytes
-                self.when_answered(connection.hold(HoldReason.EARLIER_COMMANDS).end, None)
+                self.when_answered(connection.hold(WaitReason.EARLIER_COMMANDS).end, None)
                 return
             if is_alone and order is not None:
                 order.fence()
@@ -393,7 +394,7 @@ def _wait_for_backlog(connection: ClientConnection) -> None:
     """Hold a publisher whose message waits, so that its pipeline does not delay all others."""
     hub = connection.front_end.messages
     if hub.backlog.works:
-        hold = connection.hold(HoldReason.MESSAGES)
+        hold = connection.hold(WaitReason.MESSAGES)
         hub.after_backlog(partial(connection.call_later, 0.0, hold.end))
 
 

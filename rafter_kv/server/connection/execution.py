@@ -37,11 +37,12 @@ from rafter_kv.server.connection.shown_commands import show_commands, shows_scri
 from rafter_kv.server.connection.slot_rules import is_small
 from rafter_kv.server.connection.tracked_commands import marks_writes, track_transaction
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason, Stage
+from rafter_kv.server.front_end.connection_state import ConnectionHold, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.planner import (
     STEPS_AT_ONCE_MAX,
@@ -88,7 +89,7 @@ def run_handler(
 
 def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: bool = False) -> None:
     """Execute commands after the earlier ones are answered, and hold the connection meanwhile."""
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
     transaction = Transaction(connection, steps, partial(_end_hold, hold))
     transaction.user = connection.user.packed_rules
     slot = steps[0].slot
@@ -133,7 +134,7 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     transaction = Transaction(connection, [], execution.end)
     transaction.watched, transaction.is_atomic = watched, True
     if len(commands) > STEPS_AT_ONCE_MAX:
-        execution.hold = connection.hold(HoldReason.COMMAND)
+        execution.hold = connection.hold(WaitReason.COMMAND)
         front_end.slices.begin_soon(execution.submit_in_slices(transaction, revoked))
         return PENDING
     execution.sort_commands(transaction.steps, revoked, 0, len(commands))
@@ -232,7 +233,7 @@ class _Execution(ReplySlot):
         has_reports = self._prepare(transaction)
         is_plain = plan(transaction, front_end.table, front_end.feature_level).is_plain
         if has_reports or self._own or not is_plain:
-            self.hold = connection.hold(HoldReason.COMMAND)
+            self.hold = connection.hold(WaitReason.COMMAND)
         if self.hold is None or (is_plain and transaction.steps):
             front_end.coordinator.submit(transaction)
         else:

@@ -18,13 +18,15 @@ from rafter_kv.server.connection.refusals import (
     take_paused,
 )
 from rafter_kv.server.connection.routes import valid_route
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.version import CLIENT_NAME
 
 _LEVEL_POLL_SECONDS: Final = 0.02
-_LEVEL_POLLS_MAX: Final = 250
-"""A client waits for a higher feature level for five seconds in all."""
+_LEVEL_WAIT_SECONDS: Final = 5.0
+"""A client that has waited this long for a higher feature level does not wait again."""
 _CLOSE_SECONDS: Final = 1.0
 """This delay slows down clients that reconnect without a backoff."""
 _ADMINISTRATIVE_GROUPS: Final = ("cluster", "connection", "server")
@@ -33,7 +35,7 @@ _ADMINISTRATIVE_GROUPS: Final = ("cluster", "connection", "server")
 class Gate:
     """One such condition. All connections share it."""
 
-    def __init__(self, reason: HoldReason) -> None:
+    def __init__(self, reason: WaitReason) -> None:
         self.reason = reason
 
     def is_active(self, connection: ClientConnection) -> bool:
@@ -118,17 +120,23 @@ class _LevelGate(Gate):
         return connection.front_end.feature_level < FEATURE_LEVEL
 
     def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
-        may_wait = connection.level_polls < _LEVEL_POLLS_MAX
-        return refuse_above_level(commands, connection.front_end, may_wait)
+        front_end, deadline = connection.front_end, connection.level_deadline
+        may_wait = deadline is None or not deadline.has_passed(front_end.slices.now_seconds())
+        rest = refuse_above_level(commands, front_end, may_wait)
+        if may_wait and not rest:
+            connection.level_deadline = None
+        return rest
 
     def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
-        connection.level_polls += 1
-        connection.call_later(_LEVEL_POLL_SECONDS, hold.end)
+        now_seconds = connection.front_end.slices.now_seconds()
+        deadline = connection.level_deadline or PollDeadline(_LEVEL_WAIT_SECONDS, now_seconds)
+        connection.level_deadline = deadline
+        connection.call_later(deadline.pause(_LEVEL_POLL_SECONDS), hold.end)
 
 
 GATES: Final[list[Gate]] = [
-    _PermissionGate(HoldReason.TURN),
-    _CutOffGate(HoldReason.CUT_OFF),
-    _PauseGate(HoldReason.CLIENT_PAUSE),
-    _LevelGate(HoldReason.FEATURE_LEVEL),
+    _PermissionGate(WaitReason.TURN),
+    _CutOffGate(WaitReason.CUT_OFF),
+    _PauseGate(WaitReason.CLIENT_PAUSE),
+    _LevelGate(WaitReason.FEATURE_LEVEL),
 ]

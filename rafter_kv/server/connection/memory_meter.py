@@ -9,8 +9,8 @@ from rafter_kv.server.connection.dispatcher import CommandDispatcher
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
 from rafter_kv.server.front_end.client_memory import OVER_QUOTA, WINDOW_BYTES, ClientMemory
-from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.watching import watch_keys
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ class MemoryMeter:
             flow.pause()
         elif lacked:
             flow.resume_if_free(part=1)
-        if HoldReason.WINDOW in connection.state.holds and flow.may_dispatch:
+        if WaitReason.WINDOW in connection.state.holds and flow.may_dispatch:
             flow.event_loop().call_soon(self._dispatcher.use_window)
 
     def waits_for_server(self, connection: ClientConnection) -> bool:

@@ -15,9 +15,10 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.protocol import BUILDING, CROWDED, INTERRUPTED, LOADING, OUTDATED
 from rafter_kv.results import CommandError, Result
-from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
+from rafter_kv.server.front_end.wait_reasons import WaitReason, reason_of_refusal
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.searches import grants_of
 from rafter_kv.slot_table import MOVED
@@ -31,8 +32,8 @@ ATTEMPTS_MAX: Final = 2
 LOCKS_MAX: Final = 3
 """A suspended search is lost with its leader, so even one with locks may have to begin again."""
 POLL_SECONDS: Final = 0.05
-POLLS_MAX: Final = {BUILDING: 80, CROWDED: 20, LOADING: 600}
-"""How often a search asks again after each of these errors."""
+WAIT_SECONDS: Final = {BUILDING: 4.0, CROWDED: 1.0, LOADING: 30.0}
+"""For how long a search asks again after each of these errors."""
 
 
 def submit_search(
@@ -72,9 +73,9 @@ class _Round(Groups):
 class _Search:
     def __init__(self, connection: ClientConnection, step: Step) -> None:
         self._connection, self._step = connection, step
-        self._hold = connection.hold(HoldReason.COMMAND)
+        self._hold = connection.hold(WaitReason.COMMAND)
         self._attempts = 0
-        self._polls: dict[str, int] = {}
+        self._deadlines: dict[str, PollDeadline] = {}
 
     def start(self) -> None:
         fiber = Fiber(self._connection.front_end.slices)
@@ -110,6 +111,12 @@ class _Search:
         result = OUTDATED if results[0] == INTERRUPTED else results[0]
         self._connection.front_end.slices.call_soon(partial(self._ended, result))
 
+    def _may_wait(self, error: str) -> bool:
+        now_seconds = self._connection.front_end.slices.now_seconds()
+        if error not in self._deadlines:
+            self._deadlines[error] = PollDeadline(WAIT_SECONDS[error], now_seconds)
+        return not self._deadlines[error].has_passed(now_seconds)
+
     def _ended(self, result: Result) -> None:
         connection, step = self._connection, self._step
         line = result if isinstance(result, str) and connection.state.is_open else ""
@@ -120,9 +127,9 @@ class _Search:
             self._lock()
         elif line in (OUTDATED, MOVED):
             self.start()
-        elif self._polls.get(line, 0) < POLLS_MAX.get(line, 0):
-            self._polls[line] = self._polls.get(line, 0) + 1
-            connection.call_later(POLL_SECONDS, self.start)
+        elif line in WAIT_SECONDS and self._may_wait(line):
+            self._hold.change_reason(reason_of_refusal(line) or WaitReason.COMMAND)
+            connection.call_later(self._deadlines[line].pause(POLL_SECONDS), self.start)
         else:
             deliver((step.slot,), (step.position,), (result,))
             self._hold.end()

@@ -23,13 +23,13 @@ from rafter_kv.data.commands.scan_walks import ALL_SLOTS
 from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
-from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.discovery.topology import groups_in_doubt, own_groups
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     RepeatedGather,
     Replies,
     joined_error,
 )
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ class _WaitForLeaders(Replies):
         self._command = command
         self._slot = slot
         self._position = position
-        self._hold = slot.connection.hold(HoldReason.COMMAND)
+        self._hold = slot.connection.hold(WaitReason.COMMAND)
 
     def replans(self) -> bool:
         """See `Replies`. MOVED shows that a group has a leader as well."""

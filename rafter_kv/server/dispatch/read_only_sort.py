@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from rafter_kv.data.commands.sort import has_valid_options
 from rafter_kv.data.commands.sorted_set_encoding import IS_COMPACT, converting
-from rafter_kv.server.front_end.connection_state import HoldReason
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class _Conversion(Replies):
     def __init__(self, groups: Groups, key: bytes, slot: ReplySlot) -> None:
         super().__init__(slot.connection, 1)
         self._groups = groups
-        self._hold = slot.connection.hold(HoldReason.COMMAND)
+        self._hold = slot.connection.hold(WaitReason.COMMAND)
         self._key = key
         self._slot = slot
 

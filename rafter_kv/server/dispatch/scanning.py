@@ -13,7 +13,7 @@ from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder, encode
 from rafter_kv.results import Result
 from rafter_kv.server.commands.slot_walk import Rounds, SlotWalk
-from rafter_kv.server.front_end.connection_state import HoldReason
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
@@ -94,7 +94,7 @@ class KeysWalk:
         self._slot = slot
         self._position = at
         self._pages: list[Encoded] = []
-        self._hold = slot.connection.hold(HoldReason.COMMAND)
+        self._hold = slot.connection.hold(WaitReason.COMMAND)
         self._count = self._in_flight = 0
         self._error: str | None = None
 

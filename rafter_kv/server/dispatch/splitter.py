@@ -23,8 +23,9 @@ from rafter_kv.server.dispatch.blocking import block
 from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.server.dispatch.read_only_sort import sort_read_only
 from rafter_kv.server.front_end.acl.user import User
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 
@@ -174,7 +175,7 @@ def scatter(
             slot.replies[position] = wrong_arity(spec.name)
             return 1
         if spec.division is not None or spec.routing in SPLIT_BY_KEYS:
-            hold = slot.connection.hold(HoldReason.COMMAND)
+            hold = slot.connection.hold(WaitReason.COMMAND)
             front_end.slices.begin(_submit_large(front_end, spec, command, slot, position, hold))
             return 0
     if spec.is_keyless:

@@ -20,6 +20,7 @@ from enum import Enum, auto
 from typing import Final
 
 from rafter_core.errors import InvariantError
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 
 class Stage(Enum):
@@ -42,27 +43,6 @@ class Client(Enum):
     FINISHED = auto()
     GONE = auto()
     """The socket is lost. The commands that were read are still executed."""
-
-
-class HoldReason(Enum):
-    """What the next command of a connection waits for."""
-
-    COMMAND = auto()
-    """The current command, which it could otherwise overtake."""
-    BLOCKING_COMMAND = auto()
-    EARLIER_COMMANDS = auto()
-    """The replies to all earlier commands: see `slot_rules`."""
-    WINDOW = auto()
-    """Room for more replies: see `flow_control`."""
-    TURN = auto()
-    """A later iteration of the event loop."""
-    MESSAGES = auto()
-    """The delivery of the messages that the shard has queued."""
-    CLIENT_PAUSE = auto()
-    CUT_OFF = auto()
-    """Contact with the cluster, or else the end of the connection: see `gates`."""
-    FEATURE_LEVEL = auto()
-    WRONG_PASSWORD = auto()
 
 
 class Login(Enum):
@@ -122,7 +102,7 @@ class ConnectionState:
     def __init__(self) -> None:
         self.stage = Stage.OPEN
         self.client = Client.SENDING
-        self.holds: list[HoldReason] = []
+        self.holds: list[WaitReason] = []
         self.login = Login.NEVER
 
     def process(self, event: Event) -> None:
@@ -170,12 +150,18 @@ class ConnectionHold:
     __slots__ = ("_resume", "_state", "reason")
 
     def __init__(
-        self, state: ConnectionState, reason: HoldReason, resume: Callable[[], None]
+        self, state: ConnectionState, reason: WaitReason, resume: Callable[[], None]
     ) -> None:
         self._state = state
         self._resume: Callable[[], None] | None = resume
         self.reason = reason
         state.holds.append(reason)
+
+    def change_reason(self, reason: WaitReason) -> None:
+        """Go on holding the connection, for another reason."""
+        holds = self._state.holds
+        holds[holds.index(self.reason)] = reason
+        self.reason = reason
 
     def end(self) -> None:
         """Let the connection go on, unless it has other holds. Raises InvariantError if ended."""

@@ -23,6 +23,9 @@ from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_core.slices import Slices
@@ -99,7 +102,7 @@ class ClientConnection(MemoryHolder):
         "is_killed",
         "last_name",
         "last_seconds",
-        "level_polls",
+        "level_deadline",
         "library_name",
         "library_version",
         "local_address",
@@ -139,8 +142,8 @@ class ClientConnection(MemoryHolder):
         """The tokens of the keys that WATCH has named, by database and key."""
         self.is_killed = False
         self.failed_logins = 0
-        self.level_polls = 0
-        """How often it has waited for a higher feature level."""
+        self.level_deadline: PollDeadline | None = None
+        """Set while it waits for a higher feature level, and once that has been in vain."""
         self.note_topology()
 
     def note_topology(self) -> None:
@@ -173,6 +176,10 @@ class ClientConnection(MemoryHolder):
     def is_held(self) -> bool:
         """Whether later commands wait, mostly for the current one."""
         return self.state.is_held
+
+    def wait_reasons(self) -> list[WaitReason]:
+        """Return what it knows itself to wait for, if anything. A `WaitSurvey` knows more."""
+        raise NotImplementedError
 
     def when_first(self, action: Callable[[], None]) -> None:
         """Call `action` once the commands of earlier slots are answered.
@@ -304,6 +311,7 @@ class ClientRegistry:
         "subscribers_cut_total",
         "user_list",
         "users",
+        "wait_reporters",
         "watch",
     )
 
@@ -331,6 +339,8 @@ class ClientRegistry:
         """Whether the cluster rejects this node, which therefore cannot know its users."""
         self.is_cut_off = False
         """Whether this node has lost contact with the cluster, and disconnects its clients."""
+        self.wait_reporters: list[Callable[[WaitSurvey], None]] = []
+        """The parts of the shard in which commands wait."""
         self.pause = ClientPause(self.connections)
         self.watch = CommandWatch(self.statistics, self.pause, WatchSettings())
 

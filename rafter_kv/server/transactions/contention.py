@@ -20,6 +20,8 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TRANSACTION, keys_of
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED
 from rafter_kv.server.transactions.sharing import Obstacles, has_search, is_short_write, related
@@ -233,6 +235,12 @@ class ContentionQueue:
             self._call_later(linger_ms / 1000, partial(self._release, round_))
         else:
             self._release(round_)
+
+    def report_waits(self, survey: WaitSurvey) -> None:
+        """Add the members of commits, and those who wait for them, to a survey."""
+        for round_ in [*self._new, *self._in_flight]:
+            for member in round_.members + round_.waiting:
+                survey.add(member.transaction.source, WaitReason.CROSS_GROUP)
 
     def tick(self) -> None:
         """Stop the waits for commits that are stuck. Call it about every 0.1 s."""

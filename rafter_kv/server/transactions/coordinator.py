@@ -19,6 +19,7 @@ from rafter_kv.server.commands.scripts import changes_functions
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.contention import (
     CallLater,
@@ -122,6 +123,11 @@ class Coordinator:
         else:
             for _ in self._divide(Division(front_end, transaction), chosen):
                 pass
+
+    def report_waits(self, survey: WaitSurvey) -> None:
+        """Add the clients of cross-group requests to a survey."""
+        self._queue.report_waits(survey)
+        self._reads.report_waits(survey)
 
     def tick(self) -> None:
         """Renew leases, and end waits that take too long. Call it about every 0.1 s."""

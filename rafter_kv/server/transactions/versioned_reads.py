@@ -28,6 +28,8 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     SharedSource,
 )
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.contention import CallLater, is_pipeline
 from rafter_kv.server.transactions.outcomes import NO_ANSWER, SLOTS_MOVED
 from rafter_kv.server.transactions.read_pages import Page, Pages
@@ -116,6 +118,12 @@ class VersionedReads:
             self._start_gathered()
         else:
             self._schedule()
+
+    def report_waits(self, survey: WaitSurvey) -> None:
+        """Add the reads that share a round or wait for one to a survey."""
+        for requests in [self._gathered, *[each.requests for each in self._timed]]:
+            for request in requests:
+                survey.add(request.transaction.source, WaitReason.CROSS_GROUP)
 
     def tick(self) -> None:
         """Stop waiting for late rounds. Their silent groups are not shared until they answer."""

@@ -11,9 +11,10 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.machine.steps import WATCH
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import OK, Result
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, joined_error
 from rafter_kv.server.front_end.in_flight.transaction import End, Transaction
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
@@ -44,7 +45,7 @@ def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
         return OK
     for key in keys:
         watched[database, key] = _NO_TOKEN
-    hold = connection.hold(HoldReason.COMMAND)
+    hold = connection.hold(WaitReason.COMMAND)
     _ask(
         connection, keys, partial(_reply, connection.own_slot(), connection.current_position, hold)
     )

@@ -37,6 +37,7 @@ from rafter_kv.data.machine.steps import (
 )
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, charge_each
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
@@ -53,6 +54,7 @@ from rafterd.kv_service.router.detours import (
 )
 from rafterd.kv_service.router.follower_reads import FollowerReads
 from rafterd.kv_service.router.inquiry import take_over
+from rafterd.kv_service.router.route_waits import report_deferred, report_route
 from rafterd.multiraft.routing.batch_forming import (
     NO_WRITES,
 )
@@ -169,6 +171,16 @@ class KvRouter(Router):
     def busy_connections(self) -> set[object]:
         """Return the connections that have unanswered commands, except on lanes."""
         return {each for route in self._busy if route.main for each in connections_on(route)}
+
+    def report_waits(self, survey: WaitSurvey) -> None:
+        """Add the connections that have commands on a route to a survey."""
+        now_seconds = self._now_seconds()
+        for route in self._busy:
+            if not route.lane:
+                if self.deferred.waiting:
+                    report_deferred(survey, route, self.deferred.waiting)
+                leader, _term = self._shared.newest_route(route.group)
+                report_route(survey, route, leader != 0, now_seconds)
 
     def begin_lane(self, lane: int) -> None:
         """Record that the next transaction on a lane uses the current slot table."""

@@ -30,6 +30,8 @@ from rafter_kv.data.script_requests import RUN, is_run
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies, charge_each
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.timeouts import SHARED_PART_MIN
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
@@ -184,6 +186,11 @@ class Rerouter:
             backlog.deadline_seconds = min(backlog.deadline_seconds, deadline_seconds)
         else:
             self._router.keep_deadline(group, source, deadline_seconds)
+
+    def report_waits(self, survey: WaitSurvey) -> None:
+        """Add the connections that have a backlog to a survey."""
+        for connection in self._backlogs:
+            survey.add(connection, WaitReason.SLOT_MIGRATION)
 
     def _must_wait(self, group: int, slot: Replies) -> bool:
         return group in self._draining or slot.connection in self._backlogs

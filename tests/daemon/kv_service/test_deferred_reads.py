@@ -12,6 +12,8 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     ReplySlot,
     SharedSource,
 )
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.deferred_reads import within_limit
 from rafterd.multiraft.routing.requests import decode_request, encode_request
@@ -73,6 +75,8 @@ def test_others_pass_a_read_that_waits_for_room_and_it_does_not_time_out(bench):
         other = bench.submit("GET small", "SET other w", connection=Client())
         assert serve(bench, 0.5) == ["GET small", "SET other w"]
         assert other.replies == [b"v", "+OK"]
+    survey = WaitSurvey([bench.router.report_waits])
+    assert survey.reason_of(client, [WaitReason.COMMAND]) is WaitReason.CLIENT_MEMORY
     client.has_room = True
     assert serve(bench) == ["GET large", "GET small", "SET small w"]
     assert (reads.replies, write.replies) == ([b"v", VALUES[b"large"], b"v"], ["+OK"])

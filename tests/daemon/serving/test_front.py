@@ -109,6 +109,7 @@ class Bench:
                 members=config.members,
                 shared=self.shared,
                 leadership=cast("Any", Alone()),
+                now_seconds=lambda: self.now_seconds,
                 call_later=lambda *_: None,
                 schedule=self.scheduler.schedule,
             ),

@@ -11,7 +11,7 @@ import pytest
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.multiraft.shared import SharedState
-from rafterd.serving.leader_moves import MOVES_MAX, POLLS_MAX, LeaderMoves
+from rafterd.serving.leader_moves import MOVES_MAX, LeaderMoves
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
 
@@ -23,12 +23,14 @@ class Bench:
         self.shared = SharedState(1, 2)
         self.asked: list[tuple[int, int]] = []
         self.is_reachable = True
+        self.now_seconds = 0.0
         self.timers: list[Callable[[], None]] = []
         config = make_config(directory, nodes=3, groups=2, cluster__replication=2)
         self.moves = LeaderMoves(
             members=config.members,
             shared=self.shared,
             leadership=cast("Any", self),
+            now_seconds=lambda: self.now_seconds,
             call_later=lambda _, action, *arguments: self.timers.append(lambda: action(*arguments)),
             schedule=lambda: None,
         )
@@ -77,11 +79,17 @@ def test_an_impossible_move_is_refused_at_once(bench: Bench) -> None:
     assert not bench.asked
 
 
-def test_a_timeout_says_whether_the_node_was_reached(bench: Bench) -> None:
+@pytest.mark.parametrize(
+    ("seconds", "polls"), [(0.05, 80), (0.5, 80), (31.0, 4)], ids=["idle", "slow", "stalling"]
+)
+def test_a_timeout_says_whether_the_node_was_reached(
+    bench: Bench, seconds: float, polls: int
+) -> None:
     asked = bench.move(1, 2)
     bench.is_reachable = False
     unreachable = bench.move(1, 3)
-    for _ in range(POLLS_MAX):
+    for _ in range(polls):
+        bench.now_seconds += seconds
         assert (answer(asked), answer(unreachable)) == (None, None)
         bench.poll()
     assert answer(asked).startswith("-TIMEOUT Node 2 has not taken over group 1")

@@ -21,6 +21,8 @@ SECTIONS = {
     (): "Node and cluster\n\nAll nodes report the same resharding metrics, so do not sum them.",
     None: "Commands and errors\n\nLabel: `command`, or `error` for `rafter_errors_total`. "
     "Error codes that scripts define count as `OTHER`.",
+    ("reason",): "Waits\n\nLabel: `reason`, from "
+    "[this list](../guides/troubleshooting.md#wait-reasons).",
     ("setting",): "Certificates\n\nLabel: `setting`, such as `peer.tls_ca`, for each file in use.",
     ("group",): "Groups\n\nLabel: `group`, for each local replica. Group 0 is the cluster map.",
     ("shard",): "Shards\n\nLabel: `shard`.",

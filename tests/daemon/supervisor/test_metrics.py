@@ -174,7 +174,8 @@ def test_every_shard_counter_is_exported() -> None:
     internal |= {Counter.MEMORY_LIMIT_BYTES, Counter.DISK_FREE_BYTES, Counter.EVICTS}  # for status
     internal |= {Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES}
     internal.add(Counter.LAG_SECONDS)  # the server exports it by group
-    assert exported | cluster | summary | internal | information == set(Counter.ALL)
+    by_reason = {Counter.WAIT_MICROSECONDS_TOTAL, Counter.BUSY_REPLIES_TOTAL}
+    assert exported | by_reason | cluster | summary | internal | information == set(Counter.ALL)
 
 
 def test_times_are_a_histogram_by_command() -> None:

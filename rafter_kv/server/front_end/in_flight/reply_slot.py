@@ -20,9 +20,10 @@ from rafter_kv.data.commands.scan_walks import Slots
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import OK, Result, is_error
-from rafter_kv.server.front_end.connection_state import ConnectionHold, HoldReason
+from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.monitoring.slow_log import shortened
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import MOVED
 
 Combine: TypeAlias = Callable[[list[Result]], Result]
@@ -75,7 +76,7 @@ class CommandSource:
     def slot_advanced(self, slot: ReplySlot) -> None:
         """Handle a slot that has got some replies, and may wait long for the others."""
 
-    def hold(self, reason: HoldReason) -> ConnectionHold:
+    def hold(self, reason: WaitReason) -> ConnectionHold:
         """Execute no later command until the result is ended."""
         raise NotImplementedError
 

@@ -17,6 +17,7 @@ from rafter_kv.results import is_error
 from rafter_kv.server.front_end.discovery.expected_slots import ExpectedSlots
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.monitoring.key_sampler import KeySampler
+from rafter_kv.server.front_end.wait_reasons import WaitReason, reason_of_refusal
 
 CALLS: Final = 0
 MICROSECONDS: Final = 1
@@ -83,6 +84,7 @@ class ClientStatistics:
         "expected_slots",
         "feature_level",
         "reads",
+        "refusals",
         "reply_bytes",
         "sampler",
         "watched_microseconds",
@@ -105,6 +107,8 @@ class ClientStatistics:
         """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
         self.feature_level: Callable[[], int] = lambda: EXECUTION_TIMES_LEVEL
         self._has_times = False
+        self.refusals: dict[WaitReason, int] = {}
+        """The -BUSY replies among them."""
         # Clients mostly ask the same again.
         self._last_command = b""
         self._last = CommandCount()
@@ -175,6 +179,9 @@ class ClientStatistics:
             word = reply[1:].partition(" ")[0]
             code = word if word in ERROR_CODES else OTHER_ERROR
             self.errors[code] = self.errors.get(code, 0) + 1
+            reason = reason_of_refusal(reply) if code == "BUSY" else None
+            if reason is not None:
+                self.refusals[reason] = self.refusals.get(reason, 0) + 1
             command = slot.command if commands is None else commands[position]
             if not command:
                 continue

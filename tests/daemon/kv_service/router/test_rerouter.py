@@ -4,6 +4,8 @@ from typing import Any
 import pytest
 
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus
@@ -78,6 +80,8 @@ def test_nothing_reaches_the_new_owner_before_the_old_one_has_answered_all() -> 
     rerouter.learn(table)
     assert advance() == []
     rerouter.submit(2, [b"SET", b"a", b"2"], True, bench.connection.slot(1), 0)
+    survey = WaitSurvey([bench.router.report_waits, rerouter.report_waits])
+    assert survey.reason_of(bench.connection, [WaitReason.COMMAND]) is WaitReason.SLOT_MIGRATION
     answer(second, MOVED)
     assert advance() == []
     answer(first, "+OK", MOVED)

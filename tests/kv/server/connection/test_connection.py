@@ -15,6 +15,7 @@ import uvloop
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientLimits
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_transport.tls_session import TlsSession
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving
 from tests.kv.tls_kit import client_tls, server_tls
@@ -607,9 +608,9 @@ def test_a_command_does_not_wait_for_ever(low_server: FakeServer) -> None:
         assert client.command(b"PING") == b"+PONG\r\n"
         (connection,) = low_server.front_end.clients.connections.values()
         assert isinstance(connection, RespConnection)
-        connection.level_polls = 245
+        connection.level_deadline = deadline = PollDeadline(0.1, 0.0)
         assert client.command(b"HLEN", b"h").startswith(b"-ERR 'hlen' needs feature level 1, ")
-        assert connection.level_polls == 250
+        assert deadline.has_passed(0.0)
 
 
 def test_commands_that_wait_for_a_level_are_not_executed_at_shutdown(

@@ -136,6 +136,12 @@ def test_a_client_that_sends_without_end_and_never_reads_is_cut_off() -> None:
         assert server.front_end.reports == ["it sends requests and reads no replies"]
 
 
+def test_client_list_shows_a_client_that_does_not_read(server: FakeServer) -> None:
+    with connected(server) as client, RawClient(server.port) as other:
+        client.send(GET * 40)
+        wait_for(lambda: b" wait=slow_reader\n" in other.command(b"CLIENT", b"LIST"))
+
+
 def test_a_draining_server_lets_a_client_finish_sending(server: FakeServer) -> None:
     front_end = server.front_end
     with connected(server) as client:

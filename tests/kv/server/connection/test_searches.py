@@ -1,6 +1,7 @@
 """A search outside a transaction: its retries, its waiting and what it leaves behind."""
 
 import gc
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -15,6 +16,7 @@ from rafter_kv.server.connection import searches
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.server.transactions.kit import Client
 from tests.support.garbage import uncollected
+from tests.support.waiting import wait_for
 
 SEARCH = "FT.SEARCH i @t:{x} NOCONTENT"
 
@@ -61,12 +63,21 @@ def test_a_search_that_locks_may_gather_many_pages(served, monkeypatch) -> None:
 
 def test_a_search_gives_up_on_an_index_that_is_not_built(served, monkeypatch) -> None:
     _, client = served
-    monkeypatch.setitem(searches.POLLS_MAX, BUILDING, 2)
+    monkeypatch.setitem(searches.WAIT_SECONDS, BUILDING, 0.1)
     pairs = [f"{{a}}{number} 1" for number in range(2 * SCANNED_INLINE_MAX)]
     client.pipeline(f"MSET {' '.join(pairs)}", "FT.CREATE j SCHEMA u TAG")
     error, value = client.pipeline("FT.SEARCH j *", "GET {a}0")
     assert "BUSY The index is still being built" in str(error)
     assert value == b"1"
+
+
+def test_client_list_shows_a_search_that_waits_for_its_index(served) -> None:
+    server, client = served
+    pairs = [f"{{a}}{number} 1" for number in range(2 * SCANNED_INLINE_MAX)]
+    client.pipeline(f"MSET {' '.join(pairs)}", "FT.CREATE j SCHEMA u TAG")
+    with socket.create_connection(("127.0.0.1", server.port)) as searcher:
+        searcher.sendall(b"FT.SEARCH j *\r\n")
+        wait_for(lambda: "wait=search_index" in str(client.pipeline("CLIENT LIST")))
 
 
 def test_the_sharding_policy_sees_a_search_as_a_use_of_all_groups(served) -> None:

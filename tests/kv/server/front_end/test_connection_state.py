@@ -10,8 +10,8 @@ from rafter_kv.server.front_end.connection_state import (
     ConnectionHold,
     ConnectionState,
     Event,
-    HoldReason,
 )
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 
 def test_no_event_reopens_a_connection_and_only_a_login_admits_a_client() -> None:
@@ -49,7 +49,7 @@ def test_a_connection_resumes_after_its_last_hold_and_no_hold_ends_twice() -> No
     state = ConnectionState()
     resumed: list[bool] = []
     first, second = (
-        ConnectionHold(state, HoldReason.COMMAND, lambda: resumed.append(state.is_held))
+        ConnectionHold(state, WaitReason.COMMAND, lambda: resumed.append(state.is_held))
         for _ in range(2)
     )
     first.end()
