@@ -62,6 +62,8 @@ from rafter_kv.results import Arguments
 RUN: Final = b"RAFTER.RUN"
 REPORTS_READS: Final = b" "
 REPORTS_CALLS: Final = b"\n"
+EVICTABLE: Final = b"EVICTABLE"
+"""In place of the word LOAD in a RUN of SCRIPT LOAD: caches the script as EVAL does."""
 PREPARED: Final = b"RAFTER.PREPARED"
 OPEN: Final = b"RAFTER.OPEN"
 CALL: Final = b"RAFTER.CALL"

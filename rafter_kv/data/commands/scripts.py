@@ -74,7 +74,7 @@ command: Final = data_commands(group="scripting", positions=NONE)
          "O(N) where N is the length of the script.", routing=Routing.ALL_GROUPS, tips=_EVERY_NODE,
          is_write=True, combine=first,
          differs="Each group caches up to 10,000 scripts and 16 MiB, and evicts the least recently "
-                 "used.")  # fmt: skip
+                 "used, those of `EVAL` first.")  # fmt: skip
 @command(b"FUNCTION|DELETE", 3, _WRITE, "7.0.0", "Deletes a library of functions.",
          routing=Routing.ALL_GROUPS, tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
          combine=first)  # fmt: skip

@@ -42,7 +42,7 @@ EFFECTS: Final = b"RAFTER.EFFECTS"
 SEEDED: Final = b"RAFTER.SEEDED"
 """seed command…: a write that makes a random choice, such as SPOP."""
 KEEP_SCRIPT: Final = b"RAFTER.KEEPSCRIPT"
-"""sha1 [source]: add a script to the cache, or mark it as used."""
+"""sha1 [source [LOADED]]: add a script to the cache, or mark it as used. LOADED needs level 7."""
 FLUSH_SCRIPTS: Final = b"RAFTER.FLUSHSCRIPTS"
 SET_LIBRARY: Final = b"RAFTER.SETLIBRARY"
 """name [source]: add or replace a function library; without a source, delete it."""
@@ -152,7 +152,7 @@ def change_store(store: ScriptStore, command: Arguments) -> None:
     elif command[0] == KEEP_SCRIPT:
         source = command[2] if len(command) > 2 else store.find(command[1])
         if source is not None:
-            store.use(command[1], source)
+            store.use(command[1], source, len(command) > 3)
     else:
         libraries = dict(store.libraries)
         if len(command) > 2:

@@ -117,6 +117,8 @@ class PreparedSnapshot:
             self._hidden = moving
         self._slots = [] if is_backup else databases.migration.records()
         self._state = saved_state(databases)
+        if is_backup:
+            self._state = {kind: map(kind.in_backup, each) for kind, each in self._state.items()}
         if is_backup and not is_packed:  # for a `rafter-cli` from before feeds
             self._state.pop(FEEDS, None)
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from rafter_core.features import LOADED_SCRIPTS_LEVEL
 from rafter_core.sessions.session import item_bytes
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import combined
@@ -36,7 +37,7 @@ from rafter_kv.data.machine.growth_bound import (
 from rafter_kv.data.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.data.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.data.rdb.inflation import Inflation
-from rafter_kv.data.script_requests import CROSS_GROUP, PEEK, PEEKED_BYTES_MAX, RUN
+from rafter_kv.data.script_requests import CROSS_GROUP, EVICTABLE, PEEK, PEEKED_BYTES_MAX, RUN
 from rafter_kv.data.search.protocol import REQUEST
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.data.state.scripts import ScriptStore
@@ -313,7 +314,7 @@ class Evaluator(ScriptData):
             return found
         if name == b"SCRIPT|LOAD":
             program = load_script(command[2], overlay.fiber.tick)
-            self.keep_script(program)
+            self._load(program, command[1] == EVICTABLE)
             return program.name
         if name == b"SCRIPT|FLUSH":
             if len(command) > 3 or not all(map(is_flush_mode, command[2:])):
@@ -337,6 +338,13 @@ class Evaluator(ScriptData):
         for library, source in added:
             overlay.write(0, [SET_LIBRARY, library, source])
         return result
+
+    def _load(self, program: Program, is_evictable: bool) -> None:
+        overlay, name = self.overlay, program.name
+        has_level = self._environment.front_end.feature_level >= LOADED_SCRIPTS_LEVEL
+        if has_level and not (is_evictable or overlay.has_loaded(name)):
+            overlay.write(0, [KEEP_SCRIPT, name, program.source, b"LOADED"])
+        self.keep_script(program)
 
     # What scripts see -------------------------------------------------------------------------
 

@@ -350,6 +350,11 @@ class Overlay:
         source = self.scripts.find(name)
         return self.base.scripts.find(name) if source is None and self._has_base_scripts else source
 
+    def has_loaded(self, name: bytes) -> bool:
+        """Return whether a script was cached by SCRIPT LOAD."""
+        in_base = self._has_base_scripts and self.base.scripts.is_loaded(name)
+        return in_base or self.scripts.is_loaded(name)
+
     def savepoint(self) -> int:
         """Return the present position in the recorded writes."""
         if self._unpacked:

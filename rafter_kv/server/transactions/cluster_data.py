@@ -6,12 +6,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 
+from rafter_core.features import LOADED_SCRIPTS_LEVEL
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.scripts import SOURCE
 from rafter_kv.data.lua_runtime.functions import Functions
 from rafter_kv.data.lua_runtime.runtime import Program, known_script, load_script
-from rafter_kv.data.script_requests import RUN
+from rafter_kv.data.script_requests import EVICTABLE, RUN
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.results import CommandError, Result
@@ -159,7 +160,8 @@ class ClusterData(ScriptData):
     def keep_script(self, program: Program) -> None:
         if program.name not in self._cached:
             self._cached[program.name] = program
-            load = [RUN, b"", b"SCRIPT|LOAD", b"LOAD", program.source]
+            has_level = self.participants.front_end.feature_level >= LOADED_SCRIPTS_LEVEL
+            load = [RUN, b"", b"SCRIPT|LOAD", EVICTABLE if has_level else b"LOAD", program.source]
             self._send(self.participants.coordinator, 0, load, _ignore)
 
     def find_function(self, name: bytes) -> Program | None:

@@ -49,25 +49,32 @@ FEEDS: Final = StateKind(
 )
 
 # Scripts: [source, …] in snapshots, in the order of eviction; one source in migrations ------------
+# From level 7, the source of a loaded script is in a list of its own.
 
 
-def _save_scripts(databases: Databases) -> list[list[bytes]]:
-    items: list[list[bytes]] = []
+def _unmarked(source: bytes | list[bytes]) -> bytes:
+    return source[0] if isinstance(source, list) else source
+
+
+def _save_scripts(databases: Databases) -> list[list[Any]]:
+    items: list[list[Any]] = []
     size_bytes = CHUNK_BYTES
-    for source in databases.scripts.sources():
+    for source in databases.scripts.marked_sources():
         if size_bytes >= CHUNK_BYTES:
             items.append([])
             size_bytes = 0
         items[-1].append(source)
-        size_bytes += len(source)
+        size_bytes += len(_unmarked(source))
     return items
 
 
 def _load_scripts(databases: Databases, sources: list[Any]) -> None:
-    for source in sources:
+    for marked in sources:
+        is_loaded = type(marked) is list and len(marked) == 1
+        source = marked[0] if is_loaded else marked
         if type(source) is not bytes:
             raise TypeError("scripts are bytes")
-        databases.scripts.use(script_name(source), source)
+        databases.scripts.use(script_name(source), source, is_loaded)
 
 
 SCRIPTS: Final[StateKind] = StateKind(
@@ -79,12 +86,13 @@ SCRIPTS: Final[StateKind] = StateKind(
     digest=nothing,  # a cache
     record=6,
     sent=Sent.WITH_LAST_SLOTS,
-    send=lambda databases: [*databases.scripts.sources()],
+    send=lambda databases: databases.scripts.marked_sources(),
     receive=lambda databases, source: _load_scripts(databases, [source]),
     clear=lambda databases: databases.scripts.clear(),
     commands=lambda databases: [(b"SCRIPT", b"LOAD", each) for each in databases.scripts.sources()],
     names=lambda databases: databases.scripts.sources(),
-    checksum=lambda item: xxh3_64_intdigest(b"\0".join(item), seed=SCRIPTS.frame),
+    checksum=lambda item: xxh3_64_intdigest(b"\0".join(map(_unmarked, item)), seed=SCRIPTS.frame),
+    in_backup=lambda item: [*map(_unmarked, item)],  # a restore loads all of them
 )
 
 # Function libraries: [name, source] in snapshots; one {name: source, …} in migrations -------------

@@ -76,3 +76,5 @@ class StateKind:
     """Called with the group's number and a slot table that changes its slots."""
     checksum: Callable[[Any], int] = lambda item: checksum(body_of([item]), 0)
     """Of an item of `save`, for `KeyValueMachine.hash`."""
+    in_backup: Callable[[Any], Any] = lambda item: item
+    """Removes from an item what a restore does not need, and older tools could not read."""

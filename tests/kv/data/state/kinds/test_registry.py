@@ -429,7 +429,14 @@ def test_frames_records_and_digests_are_those_of_the_release() -> None:
 
 def test_a_record_cannot_leave_out_a_step() -> None:
     optional = [field.name for field in fields(StateKind) if field.default is not MISSING]
-    assert optional == ["exists_errors", "conflict", "abandon", "follow_table", "checksum"]
+    assert optional == [
+        "exists_errors",
+        "conflict",
+        "abandon",
+        "follow_table",
+        "checksum",
+        "in_backup",
+    ]
 
 
 @pytest.mark.parametrize(
