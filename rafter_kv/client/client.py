@@ -113,6 +113,18 @@ class Client:
         client._may_connect = False
         return client
 
+    def at(self, endpoint: Endpoint) -> Client:
+        """Return a new client with the same settings, for one endpoint."""
+        return Client(
+            [endpoint],
+            timeout_seconds=self._timeout_seconds,
+            reply_bytes_max=self._reply_bytes_max,
+            tls=self._tls,
+            password=self._password,
+            database=self._database,
+            user=self._user,
+        )
+
     def __enter__(self) -> Self:
         return self
 

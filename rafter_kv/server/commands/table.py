@@ -25,6 +25,7 @@ from rafter_kv.server.commands import (
     scripts,
     sentinel,
     slow_log,
+    top,
     tracking,
     transactions,
     user_changes,
@@ -35,7 +36,7 @@ from rafter_kv.server.commands.local_command import REGISTRY, with_subcommands
 _MODULES: Final = (
     authentication, cluster, command, configuration, connection, full_sync, images, info, latency,
     memory, migrate, nodes, persistence, pubsub, replication, scripts, sentinel, slow_log, tracking,
-    transactions, user_changes, users, feeds, modules,
+    transactions, user_changes, users, feeds, modules, top,
 )  # fmt: skip
 _SPECS: Final[list[CommandSpec]] = sorted(
     [*DATA_SPECS, *(spec for each in _MODULES for spec in each.local.specs)],

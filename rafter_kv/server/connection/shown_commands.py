@@ -1,4 +1,4 @@
-"""Reports a connection's commands to the slow log, the latency history and MONITOR.
+"""Reports a connection's commands to the slow log, the latency history, MONITOR and RAFTER.TOP.
 
 Arguments are not retained for this, so a reply slot is reported when it is sent, or when it is
 complete but must wait. Scripts may run on another node, and report their commands with the reply.
@@ -22,6 +22,7 @@ from rafter_kv.data.state.databases import DATABASE_NUMBERS, split_database
 from rafter_kv.results import PagedArray, Result
 from rafter_kv.server.commands.command import find
 from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.connection.profiled_commands import profile_commands
 from rafter_kv.server.connection.redaction import without_secrets
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, Replies, ReplySlot
 from rafter_kv.server.front_end.monitoring.command_watch import ALWAYS
@@ -52,6 +53,10 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
         return
     if watch.statistics.watched_microseconds == ALWAYS and not slot.has_blocked:
         watch.show(_lines(connection, slot, requests))
+    if watch.profiles:
+        watch.expire_profiles(now_seconds)
+        for profile in watch.profiles.values():
+            profile_commands(profile, connection, slot, requests)
     settings = watch.settings
     if 0 < settings.latency_milliseconds * 1000 <= microseconds:
         for name in _first_positions(slot):

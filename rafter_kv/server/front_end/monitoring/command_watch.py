@@ -1,8 +1,9 @@
-"""The per-shard state of SLOWLOG, LATENCY, MONITOR and ACL LOG."""
+"""The per-shard state of SLOWLOG, LATENCY, MONITOR, RAFTER.TOP and ACL LOG."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from mypy_extensions import mypyc_attr
@@ -13,6 +14,7 @@ from rafter_kv.server.front_end.acl.refusal_log import RefusalLog
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.server.front_end.monitoring.client_statistics import NEVER
 from rafter_kv.server.front_end.monitoring.latency_history import LatencyHistory
+from rafter_kv.server.front_end.monitoring.load_profile import VIEWERS_MAX, LoadProfile
 from rafter_kv.server.front_end.monitoring.slow_log import SlowLog
 
 if TYPE_CHECKING:
@@ -38,6 +40,9 @@ LATENCIES: Final = "latencies"
 """for each event its name, the longest time, and the samples"""
 FORGET_LATENCIES: Final = "forget-latencies"
 """events, or none for all: resets them, and returns those that existed"""
+PROFILE: Final = "profile"
+"""client, seconds, is_admin: the items of the report of that client's profile, if any, and begins
+the next; None if there are too many"""
 PAUSE: Final = "pause"
 """until_seconds, holds_all: see `ClientPause.begin`"""
 UNPAUSE: Final = "unpause"
@@ -83,6 +88,7 @@ class CommandWatch:
         "latencies",
         "monitors",
         "pause",
+        "profiles",
         "refusals",
         "settings",
         "slow_log",
@@ -104,6 +110,8 @@ class CommandWatch:
         self.slow_log = SlowLog(settings.slow_log_entries, first, step)
         self.refusals = RefusalLog(first, step)
         self.latencies = LatencyHistory()
+        self.profiles: dict[int, LoadProfile] = {}
+        """By the ID of the client that runs RAFTER.TOP."""
         self.monitors: dict[Subscriber, None] = {}
         """The connections of this shard that see all commands."""
         self.answers: dict[str, Callable[[list[Any]], Any]] = {}
@@ -124,7 +132,27 @@ class CommandWatch:
             watched = settings.slow_microseconds
         if settings.latency_milliseconds:
             watched = min(watched, settings.latency_milliseconds * 1000)
+        if self.profiles:
+            watched = 0
         self.statistics.watched_microseconds = ALWAYS if self.is_monitored else watched
+
+    def expire_profiles(self, now_seconds: float) -> None:
+        """Stop sampling for the viewers that have not asked again in time."""
+        for viewer, profile in [*self.profiles.items()]:
+            if profile.until_seconds <= now_seconds:
+                del self.profiles[viewer]
+                self.use(self.settings)
+
+    def _renew_profile(self, viewer: int, seconds: int, is_admin: bool) -> list[Any] | None:
+        now_seconds = monotonic()
+        self.expire_profiles(now_seconds)
+        last = self.profiles.pop(viewer, None)
+        if seconds:
+            if sum(each.is_admin == is_admin for each in self.profiles.values()) >= VIEWERS_MAX:
+                return None
+            self.profiles[viewer] = LoadProfile(now_seconds, now_seconds + seconds, is_admin)
+        self.use(self.settings)
+        return [] if last is None else [[*pair] for pair in last.report(now_seconds).items()]
 
     def begin_monitor(self, connection: Subscriber, slot: ReplySlot, position: int) -> Result:
         """Show all commands to a connection, and answer +OK when all shards do."""
@@ -172,6 +200,8 @@ class CommandWatch:
             return self.latencies.listed()
         elif about == FORGET_LATENCIES:
             return self.latencies.forget(arguments)
+        elif about == PROFILE:
+            return self._renew_profile(arguments[0], arguments[1], arguments[2])
         elif about == PAUSE:
             self.pause.begin(arguments[0], holds_all=arguments[1])
         elif about == UNPAUSE:
