@@ -14,6 +14,7 @@ from rafterd.objects.model_json import checking_validator, key_of, objects_in, t
 from rafterd.objects.models import attributes_in, fields_of, is_model
 
 MASK: Final = "**********"
+_TYPE_ERRORS: Final = ("_type", "_parsing", "enum", "literal_error", "union_tag_invalid")
 _NUMBER_ERRORS: Final = ("int_type", "float_type", "bool_type")
 _LAYOUT_ERRORS: Final = ("missing", "extra_forbidden")
 """These come from a model's serializers and aliases, and not from its values."""
@@ -25,11 +26,23 @@ def checked_input(model: Any) -> tuple[str, list[Any]]:
     if errors := _errors(type(model), text):
         text = _input_of(model, {key for each in errors for key in each["loc"]})
         errors = _errors(type(model), text)
-    return text, errors
+    return text, [each for each in errors if not _is_due_to_json(model, each)]
+
+
+def _is_due_to_json(model: Any, error: Any) -> bool:
+    """Tell whether an error is about a type that is right in the model, such as a tuple key."""
+    return error["type"].endswith(_TYPE_ERRORS) and all(
+        fields_of(type(each))[name].has_type(value)
+        for each in [model, *(inner for inner, _ in objects_in(model, _plain(model)))]
+        for name, value, info in _declared(each)
+        if {name, input_key(name, info)} & {"root", *error["loc"]}
+    )
 
 
 def input_key(name: str, info: Any) -> str:
     """Return a key under which a field is validated."""
+    if info.validation_alias is None:
+        return name
     choices = getattr(info.validation_alias, "choices", [info.validation_alias])
     return next((each for each in choices if isinstance(each, str)), name)
 

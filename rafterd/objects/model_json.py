@@ -15,7 +15,8 @@ _CONSTRAINTS: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "now_op",
      "max_digits", "decimal_places", "tz_constraint"}
 )  # fmt: skip
-_SCALARS: Final = ("str", "int", "float")
+ATOMS: Final = frozenset({type(None), bool, int, float, str})
+_INPUTS: Final = {"str": (str,), "int": (str, int), "float": (str, int, float)}
 _REFUSALS: Final = (ValueError, AssertionError)
 _NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
 
@@ -41,6 +42,11 @@ def key_of(name: str, info: Any) -> str:
     return str(info.serialization_alias or name)
 
 
+@per_class
+def _keys(cls: Any) -> list[tuple[str, str]]:
+    return [(name, key_of(name, info)) for name, info in cls.model_fields.items()]
+
+
 def objects_in(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
     """Yield the models in a value, outer ones first, each with its part of the parsed JSON."""
     parts: Any = ()
@@ -52,10 +58,9 @@ def objects_in(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
         parts = zip(value.values(), data.values(), strict=False)
     elif hasattr(value, "model_fields_set") and isinstance(data, dict):
         yield value, data
-        fields = type(value).model_fields.items()
-        parts = [(vars(value).get(name), data.get(key_of(name, info))) for name, info in fields]
+        parts = [(vars(value).get(name), data.get(key)) for name, key in _keys(type(value))]
     for each, found in parts:
-        if isinstance(found, list | dict):
+        if type(found) not in ATOMS:
             yield from objects_in(each, found)
 
 
@@ -118,8 +123,9 @@ def _lenient(schema: Any, keeps_checks: bool = False) -> Any:
         call, caught = made["function"], Exception if keeps_checks else _REFUSALS
         is_wrap = kind == "function-wrap"
         call["function"] = functools.partial(_tolerate, call["function"], caught, is_wrap)
-    if keeps_checks and kind == "function-after" and made["schema"]["type"] in _SCALARS:
-        return _around(made, "function-wrap", _unless_converted)
+    if keeps_checks and kind == "function-after" and made["schema"]["type"] in _INPUTS:
+        inputs = _INPUTS[made["schema"]["type"]]
+        return _around(made, "function-wrap", functools.partial(_unless_converted, inputs))
     if kind != "model":
         return made
     # Pydantic would use the validator that the class has, so a stand-in takes the attributes.
@@ -133,9 +139,9 @@ def _around(schema: dict[str, Any], kind: str, function: object) -> dict[str, An
     return outer | {"schema": schema, "function": {"type": "no-info", "function": function}}
 
 
-def _unless_converted(value: Any, validate: Callable[[Any], Any]) -> Any:
-    """Pass a container in the place of a scalar, which the field's validator may have made."""
-    return value if isinstance(value, list | dict) else validate(value)
+def _unless_converted(inputs: Any, value: Any, validate: Callable[[Any], Any]) -> Any:
+    """Pass a value of another type than `inputs`, which the field's validator may have made."""
+    return validate(value) if isinstance(value, inputs) else value
 
 
 class _StandIn:
@@ -167,6 +173,8 @@ def _tolerate(
 def with_plain_zones(value: Any) -> Any:
     """Replace pydantic's time zones in a new model, since a snapshot could not restore them."""
     cls = type(value)
+    if cls in ATOMS or (cls is list and ATOMS.issuperset(map(type, value))):
+        return value
     if isinstance(value, datetime | time):
         offset = None if isinstance(value.tzinfo, ZoneInfo | timezone) else value.utcoffset()
         return value if offset is None else value.replace(tzinfo=timezone(offset))
@@ -176,5 +184,6 @@ def with_plain_zones(value: Any) -> Any:
         return cls(map(with_plain_zones, value))
     if is_record(cls) or hasattr(cls, "model_validate_json"):
         for name in field_names(cls) if is_record(cls) else [*vars(value)]:
-            set_attribute(value, name, with_plain_zones(getattr(value, name)))
+            if type(each := getattr(value, name)) not in ATOMS:
+                set_attribute(value, name, with_plain_zones(each))
     return value

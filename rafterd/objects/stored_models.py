@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.msgpack import decode, encode
 
 from rafterd.objects.model_checks import MASK, checked_input, input_key
-from rafterd.objects.model_json import from_json, key_of, objects_in, to_json
+from rafterd.objects.model_json import ATOMS, from_json, key_of, objects_in, to_json
 from rafterd.objects.models import (
     ImageReader,
     NoImage,
@@ -147,7 +147,8 @@ def _patches(
     if (given := model.model_fields_set & own.keys()) != twin.model_fields_set & own.keys():
         own[_GIVEN] = given
     for name, value in own.items():
-        other, inner = found.get(name, _ABSENT), list[Any]()
+        other = found.get(name, _ABSENT)
+        inner: list[Any] = []
         is_matched = _match(value, other, [], inner)
         if is_matched and not inner:
             continue
@@ -166,6 +167,8 @@ def _patches(
 def _match(value: Any, other: Any, path: list[int], models: list[Any]) -> bool:
     """Tell whether two values are the same apart from their models, which are collected."""
     cls = type(other)
+    if cls in ATOMS and cls is type(value) and value == other:
+        return True
     if cls is type(value) and cls in (list, tuple, dict) and len(value) == len(other):
         is_same = cls is not dict or is_exactly([*value], [*other])
         for at, pair in enumerate(zip(_items(value), _items(other), strict=True)):

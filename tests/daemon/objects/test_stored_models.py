@@ -1,10 +1,11 @@
 """A dict or queue stores a model as validated JSON, and reads it through the reader's model."""
 
+import enum
 import hashlib
 import threading
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -43,6 +44,10 @@ def day_of(text):
 
 def hashed(text):
     return hashlib.sha256(text.encode()).hexdigest()
+
+
+class Size(enum.Enum):
+    SMALL = 1
 
 
 class Address(BaseModel):
@@ -198,6 +203,9 @@ def test_a_private_attribute_arrives_and_the_validator_of_the_model_refuses():
     ("field", "data"),
     [
         ((str, None), {}),
+        ((dict[tuple[int, int], int], ...), {"more": {(1, 2): 3}}),
+        ((dict[Size, Literal[Size.SMALL]], ...), {"more": {Size.SMALL: Size.SMALL}}),
+        ((Annotated[str, AfterValidator(lambda text: text or None)], ...), {"more": ""}),
         ((Annotated[date, Field(strict=True), BeforeValidator(lambda day: day)], date.min), {}),
         ((str, Field(default="", min_length=1)), {}),
         ((int, Field(validation_alias=AliasPath("a", 0))), {"a": [1]}),
