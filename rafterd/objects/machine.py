@@ -505,9 +505,9 @@ class ObjectMachine:
             )
         self._progress.outcomes = expected
 
-    def wants_snapshots(self) -> bool:
-        """Tell whether it runs the application's code, of which few calls should run again."""
-        return self._journal is not None
+    def wants_snapshot(self, *, is_urgent: bool = True) -> bool:
+        """Tell whether to take a snapshot that is due, so that few application calls run again."""
+        return is_urgent and self._journal is not None
 
     def comparable(self) -> object:
         """Return the state for `simulate`. Raises if a snapshot would lose or change something."""

@@ -66,7 +66,7 @@ class Verifier:
 
     def wants_snapshots(self) -> bool:
         """Tell whether a snapshot would keep calls from running again, and they are checked."""
-        return self.expected is None and self.machine.wants_snapshots()
+        return self.expected is None and self.machine.wants_snapshot()
 
     def compare(self, index: int) -> None:
         """Report the hash of the results so far."""
