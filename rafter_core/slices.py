@@ -18,6 +18,10 @@ STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.0005
+_CROWDED_SECONDS: Final = 0.005
+_MATCHED_SECONDS_MAX: Final = 0.02
+"""Once the rest of an iteration takes `_CROWDED_SECONDS`, a queue that `keeps_up` gets twice as
+long, up to this. Otherwise a saturated loop would take on work faster than it finishes any."""
 WAITING: Final = -(1 << 30)
 """Work yields this to be suspended until `Slices.wake`."""
 
@@ -48,6 +52,8 @@ class Slices:
         self._is_scheduled = False
         self._is_running = False
         self._is_closed = False
+        self.keeps_up = False
+        self._left_seconds = 0.0  # when a turn has last left work
         self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
@@ -102,9 +108,19 @@ class Slices:
         self._steps_left = STEPS_PER_TURN
         self.give_time()
         if self._is_long:
+            if self.keeps_up:
+                self._match(self._end_seconds - TURN_SECONDS - self._left_seconds)
             look_through_new_objects()
         self._run()
         self._is_long = bool(self._works)
+        if self._is_long:
+            self._left_seconds = self.now_seconds()
+
+    def _match(self, other_seconds: float) -> None:
+        if other_seconds >= _CROWDED_SECONDS:
+            seconds = min(2 * other_seconds, _MATCHED_SECONDS_MAX)
+            self._end_seconds += seconds
+            self._steps_left += int(STEPS_PER_TURN * seconds / TURN_SECONDS)
 
     def _run(self) -> None:
         works = self._works

@@ -115,7 +115,10 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         if self._is_receiving_over or not self._session.is_secure:
             return False
         self._is_receiving_over = True
-        return bool(self._protocol.eof_received())
+        if self._protocol.eof_received():
+            return True
+        self._end_both_ways()
+        return False
 
     def pause_writing(self) -> None:
         self._protocol.pause_writing()

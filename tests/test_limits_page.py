@@ -21,7 +21,7 @@ from rafter_kv.data.values import expansion
 from rafter_kv.resp import slow_parser
 from rafter_kv.server.commands import connection as connection_commands
 from rafter_kv.server.commands import feeds
-from rafter_kv.server.connection import reply_queue, request_reader, searches
+from rafter_kv.server.connection import request_reader, searches, window
 from rafter_kv.server.front_end import front_end, message_hub
 from rafter_kv.server.front_end.caching import tracked_keys
 from rafter_kv.server.front_end.in_flight import transaction
@@ -90,7 +90,7 @@ SOURCE: dict[str, list[float]] = {
     "Connections per shard": [CLIENT.connections_max],
     "Time for a command": [CLIENT.request_timeout_seconds],
     "Unanswered commands": [CLIENT.pipeline_commands_max],
-    "Commands that return data": [reply_queue.WINDOW_COMMANDS_MAX, reply_queue.WINDOW_SCALE_MAX],
+    "Commands that return data": [window.COMMANDS_MAX, window.SCALE_MAX],
     "Unread replies": [CLIENT.output_buffer_bytes_max],
     "Name of a client": [connection_commands._NAME_BYTES_MAX],
     "Estimated growth": [growth.GROWTH_BYTES_MAX],

@@ -10,13 +10,14 @@
 | `ReplyFlusher` | the scheduled writes |
 | `FlowControl` | the socket, and whether it is read |
 | `MemoryMeter` | the measurements for the client budget |
+| `ClientWait` | how long the client has waited |
 | `Departure` | an attempt to move to another shard |
 
 Their methods take the connection, since a reference to it would be a cycle.
 
 `RespConnection` itself opens, logs in and closes. A connection that drains is closed only when its
 replies are written. If a client closes it, the commands that it had sent are still executed, unless
-it never logged in.
+it never logged in, or it has timed out at a saturated server.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from rafter_kv.resp.slow_parser import ParserLimits
 from rafter_kv.server.commands.authentication import user_without_login
 from rafter_kv.server.commands.permissions import may_listen, recheck
 from rafter_kv.server.connection.blocked_command import BlockedCommand
+from rafter_kv.server.connection.client_wait import ClientWait
 from rafter_kv.server.connection.client_watch import ClientWatch
 from rafter_kv.server.connection.departure import Departure
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
@@ -89,6 +91,7 @@ class RespConnection(ClientConnection):
         "_parser",
         "_reader",
         "_replies",
+        "_wait",
         "departure",
         "restore",
     )
@@ -115,6 +118,7 @@ class RespConnection(ClientConnection):
         self._blocking = BlockedCommand(dispatcher, replies, flow)
         self.departure = Departure(parser, replies, flow)
         self._flusher = ReplyFlusher(dispatcher, replies, flow, meter, self.departure)
+        self._wait = ClientWait(front_end.slices.now_seconds)
         self.is_checked = front_end.feature_level < FEATURE_LEVEL
         self.restore: Callable[[RespConnection], None] | None = None
         """Restore and register a connection that migrated from another shard."""
@@ -199,6 +203,8 @@ class RespConnection(ClientConnection):
     def connection_lost(self, error: Exception | None) -> None:
         """Leave the registry; if the client has closed, execute its remaining commands first."""
         state, flow = self.state, self._flow
+        if error is not None:
+            self._wait.note_close(self)
         self._blocking.abandon(self)
         is_by_client = state.client is Client.FINISHED or error is not None
         has_commands = self._dispatcher.has_waiting or (state.is_open and flow.has_backlog)
@@ -220,12 +226,16 @@ class RespConnection(ClientConnection):
 
     def data_received(self, data: bytes) -> None:
         """Execute the commands that `data` completes."""
+        self._wait.note_input()
+        if self.is_loading and not (self._replies.slots or self._flow.has_backlog):
+            self.is_loading = False
         self._reader.receive(self, data)
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection until its requests are answered."""
         state = self.state
         state.process(Event.END_OF_INPUT)
+        self._wait.note_close(self)
         if self.blocked is not None:
             # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._blocking.abandon(self)
@@ -273,6 +283,9 @@ class RespConnection(ClientConnection):
         slots = self._replies.slots  # a lost connection has none
         self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
+    def gives_up_before(self, answer_seconds: float, /) -> bool:
+        return self._wait.is_in_vain(self, answer_seconds)
+
     def _resume(self) -> None:
         self._reader.resume(self)
 
@@ -303,6 +316,8 @@ class RespConnection(ClientConnection):
             return
         replies, self.expected_bytes = self._replies, 0
         replies.count_completed(slot)
+        if len(replies.slots) > 1 or self.state.is_held:
+            self._wait.note_progress()
         if replies.slots and replies.slots[0] is slot and not self._flow.is_blocked:
             self._flusher.schedule(self)
         else:

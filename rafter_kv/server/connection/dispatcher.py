@@ -49,6 +49,7 @@ from rafter_kv.server.connection.tracked_commands import (
     track,
     valid_spec,
 )
+from rafter_kv.server.connection.window import JOINED
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
@@ -144,6 +145,7 @@ class CommandDispatcher:
                 return
             if not self._flow.may_dispatch:
                 self.held, self.held_bytes = commands, request_bytes
+                connection.is_loading = True
                 self._window_hold = connection.hold(WaitReason.WINDOW)
                 return
             order = self.order
@@ -156,6 +158,7 @@ class CommandDispatcher:
                 order.fence()
                 order = None
             slot = replies.begin_slot(connection, commands, request_bytes)
+            slot.dispatched_seconds = self._turns.now_seconds
             count, answered = self._fill(connection, slot, order, is_alone, only_group)
             is_over = count == len(commands) or state.is_held or slot.is_last
             if state.is_held:
@@ -263,14 +266,11 @@ class CommandDispatcher:
         for command in commands:
             position += 1
             route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
-            if (
-                route is not None
-                and _may_reply_much(route, command)
-                and not replies.enter_window(slot, position)
-            ):
+            weight = 0 if route is None else route.weight_of(command)
+            if not replies.enter_window(slot, position, weight):
                 return position, answered
             if connection.tracking is not None and not track(connection, route, command):
-                return position or submit_scripts(connection, slot, 0), answered
+                return position or submit_scripts(connection, replies, slot, 0), answered
             if route is None or not route.accepts(command):
                 if not self._refuse(connection, route, slot, position):
                     return position, answered
@@ -300,7 +300,7 @@ class CommandDispatcher:
                 if name in RUNNING_SCRIPTS and (
                     groups.coordinator.is_needed(command) or shows_scripts(connection)
                 ):
-                    return submit_scripts(connection, slot, position), answered
+                    return submit_scripts(connection, replies, slot, position), answered
                 answered += _scatter(connection, spec, command, slot, position, order)
             else:
                 answered += self._answer(connection, route, command, slot, position)
@@ -352,15 +352,6 @@ class CommandDispatcher:
         slot.protocol = connection.protocol
         slot.replies[position] = result
         return 1
-
-
-def _may_reply_much(route: Route, command: list[bytes]) -> bool:
-    if route.may_reply_much or len(command) < 4 or route.name != b"SET":
-        return route.may_reply_much
-    for at in range(3, len(command)):
-        if len(command[at]) == 3 and command[at].upper() == b"GET":
-            return True
-    return False
 
 
 def _scatter(
@@ -477,13 +468,15 @@ class DeferredMessages:
             self.send()  # replies may have let further commands run
 
 
-def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) -> int:
+def submit_scripts(
+    connection: ClientConnection, replies: ReplyQueue, slot: ReplySlot, first: int
+) -> int:
     """Submit the script at a position of a slot, and those after it; hold the connection.
 
     Returns the position after the last command that was taken.
 
     A script may touch any key, so it begins when the connection's earlier commands are answered,
-    and later commands wait for it. To keep pipelines fast, the scripts that were read together
+    and later commands wait for it. To keep pipelines fast, the scripts that fit the window
     become one transaction, with the single-key commands between them. Client-side caching sends
     some commands the same way: see `tracked_commands`.
     """
@@ -495,6 +488,9 @@ def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) ->
     for at in range(end, len(commands) if may_join else end):
         route = valid_route(commands[at])
         if route is None:
+            break
+        if not replies.enter_window(slot, at, JOINED * route.weight_of(commands[at])):
+            connection.is_loading = True
             break
         if route.name in RUNNING_SCRIPTS or (
             joins_writes and route.key_position and route.is_write

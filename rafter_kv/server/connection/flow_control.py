@@ -84,7 +84,8 @@ class FlowControl:
     @property
     def may_dispatch(self) -> bool:
         """Whether further commands may be executed."""
-        if self._replies.awaited >= self._replies.window or self.is_behind:
+        window = self._replies.window
+        if window.used >= window.size or self.is_behind:
             return False
         return not (self.is_buffering and self._is_full(1))
 

@@ -9,37 +9,42 @@ from typing import Final
 from rafter_core.slices import Slices
 from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into, memory_bytes
 from rafter_kv.results import LongResult
+from rafter_kv.server.connection.command_order import has_outage
 from rafter_kv.server.connection.push_queue import PushQueue
 from rafter_kv.server.connection.shown_commands import show_commands
-from rafter_kv.server.front_end.client_memory import WINDOW_BYTES
+from rafter_kv.server.connection.window import HEAVY, QUEUE_SECONDS, Window
 from rafter_kv.server.front_end.connection_state import Event
 from rafter_kv.server.front_end.front_end import (
     ClientConnection,
     FrontEnd,
     silent_slot,
 )
-from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot, SilentSlot
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    PENDING,
+    UNLIMITED,
+    ReplySlot,
+    SilentSlot,
+)
 
 COMMAND_BYTES: Final = 256
 """The memory of a parsed command and its place in a slot, besides its bytes."""
-
-WINDOW_COMMANDS_FIRST: Final = 32
-WINDOW_COMMANDS_MAX: Final = 256
-"""A window lets this many commands with replies of unknown size be executed at a time."""
-WINDOW_SCALE_MAX: Final = 64
-"""While memory is free, the window of a long pipeline grows by up to this factor."""
-_COMMANDS_PER_SCALE: Final = WINDOW_COMMANDS_MAX // 4
-_BYTES_SCALE_MAX: Final = 8
-_FREE_BYTES_PER_SCALE: Final = 128 << 20
-"""Leaves 512 KiB for each reply of a scaled window, in case they suddenly get larger."""
 
 
 class ReplyQueue:
     """The commands of one read share a slot. A slot leaves when it and all before are complete."""
 
     __slots__ = (
-        "_memory", "_pipelined", "_push_bytes_max", "_slices", "_statistics", "awaited",
-        "commands", "pushes", "reply_bytes", "request_bytes", "slots", "window",
+        "_memory",
+        "_push_bytes_max",
+        "_round_trips",
+        "_slices",
+        "_statistics",
+        "commands",
+        "pushes",
+        "reply_bytes",
+        "request_bytes",
+        "slots",
+        "window",
     )  # fmt: skip
 
     def __init__(self, front_end: FrontEnd) -> None:
@@ -54,11 +59,8 @@ class ReplyQueue:
         """The size of the requests that are being executed."""
         self.reply_bytes = 0
         """The sum of `held_bytes` of the slots."""
-        self.awaited = 0
-        """The sum of `window_count` of the incomplete slots."""
-        self.window = WINDOW_COMMANDS_FIRST
-        """The limit of `awaited`: about as many replies like the last as fit `WINDOW_BYTES`."""
-        self._pipelined = 0  # commands that have left the window since the queue was empty
+        self.window = Window(self._memory)
+        self._round_trips = front_end.clients.round_trips
 
     @property
     def is_ready(self) -> bool:
@@ -76,12 +78,13 @@ class ReplyQueue:
         """Tell whether a slot lacks replies."""
         return any(slot.waiting and slot is not besides for slot in self.slots)
 
-    def enter_window(self, slot: ReplySlot, position: int) -> bool:
-        """Count a command whose reply may be large, or return False if it has to wait."""
-        if position and self.awaited >= self.window:
+    def enter_window(self, slot: ReplySlot, position: int, weight: int) -> bool:
+        """Count a command, or return False if it has to wait."""
+        window = self.window
+        if position and weight and window.used >= window.size:
             return False
-        self.awaited += 1
-        slot.window_count += 1
+        window.used += weight
+        slot.weight += weight
         return True
 
     def count_completed(self, slot: ReplySlot) -> None:
@@ -90,25 +93,16 @@ class ReplyQueue:
         self._count_replies(slot)
         if self.pushes is not None:
             slot.pushed_bytes = self.pushes.added_bytes
-        count = slot.window_count
-        if count:
-            self.awaited -= count
-            self._pipelined += count
-            window_max, window_bytes = WINDOW_COMMANDS_MAX, WINDOW_BYTES
-            if self._pipelined > _COMMANDS_PER_SCALE:
-                scale = self._window_scale()
-                window_max *= scale
-                window_bytes *= min(scale, _BYTES_SCALE_MAX)
-            grown = min(max(self.window + 3 * count, WINDOW_COMMANDS_FIRST), window_max)
-            fitting = window_bytes * count // (1 + slot.held_bytes + slot.sent_bytes)
-            self.window = max(1, min(grown, fitting))
-
-    def _window_scale(self) -> int:
-        """Return a factor for the window's limits, by the pipeline's length and the free memory."""
-        wanted = min(self._pipelined // _COMMANDS_PER_SCALE, WINDOW_SCALE_MAX)
-        if wanted <= 1:
-            return 1
-        return max(1, min(wanted, self._memory.free_share_bytes // _FREE_BYTES_PER_SCALE))
+        if slot.weight:
+            seconds = 0.0
+            if self.window.used > HEAVY:  # saves the clock without a pipeline
+                seconds = self._slices.now_seconds() - slot.dispatched_seconds
+                if seconds > QUEUE_SECONDS and has_outage(slot.replies):
+                    seconds = 0.0  # each further window would wait for the timeout again
+            size_bytes = slot.held_bytes + slot.sent_bytes
+            trip_seconds = min(self._round_trips.seconds, slot.connection.trip_seconds_max)
+            slot.connection.trip_seconds_max = UNLIMITED
+            self.window.leave(slot.weight, size_bytes, seconds, trip_seconds)
 
     def count_incomplete(self, slot: ReplySlot) -> None:
         """Count the replies that a slot has so far, and let the first of them be sent."""
@@ -137,10 +131,8 @@ class ReplyQueue:
         slot.requests = requests
         slot.began_seconds = connection.last_seconds
         slot.database = connection.database
-        if self._pipelined and not self.commands:
-            if self.window > WINDOW_COMMANDS_MAX:  # memory may have run short meanwhile
-                self.window = min(self.window, WINDOW_COMMANDS_MAX * self._window_scale())
-            self._pipelined = 0
+        if not self.commands:
+            self.window.begin_pipeline()
         self.slots.append(slot)
         self.commands += count
         self.request_bytes += request_bytes

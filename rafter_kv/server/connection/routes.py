@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, final
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.server.commands.local_command import Handler, find_subcommand
 from rafter_kv.server.commands.table import COMMANDS, commands_with
+from rafter_kv.server.connection.window import HEAVY
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result
@@ -21,7 +22,7 @@ _ANY_COUNT: Final = 1 << 60
 class Route:
     """What a connection needs to know of a command to dispatch it."""
 
-    __slots__ = ("_least", "_most", "is_write", "key_position", "may_reply_much", "name", "spec")
+    __slots__ = ("_least", "_most", "is_write", "key_position", "name", "spec", "weight")
 
     def __init__(self, spec: CommandSpec, refusal: CommandSpec | None = None) -> None:
         """With `refusal`, that answers the command instead."""
@@ -32,7 +33,15 @@ class Route:
         self.key_position = spec.first_key if refusal is None and spec.routing is Routing.KEY else 0
         """The position of the one key, or 0."""
         self.is_write = refusal is None and spec.is_write
-        self.may_reply_much = refusal is None and _may_reply_much(spec)
+        self.weight = _weight(spec) if refusal is None else 0
+
+    def weight_of(self, command: list[bytes]) -> int:
+        """Return how much of the window a command takes."""
+        if len(command) > 3 and self.name == b"SET":
+            for at in range(3, len(command)):
+                if len(command[at]) == 3 and command[at].upper() == b"GET":
+                    return HEAVY
+        return self.weight
 
     def accepts(self, command: list[bytes]) -> bool:
         """Return whether a command has a valid number of arguments."""
@@ -50,13 +59,14 @@ def valid_route(command: list[bytes]) -> Route | None:
     return route if route is not None and route.accepts(command) else None
 
 
-def _may_reply_much(spec: CommandSpec) -> bool:
-    """Return whether a command counts against the window. For SET, its options decide."""
+def _weight(spec: CommandSpec) -> int:
     if not spec.is_write:
-        return Trait.INDEPENDENT not in spec.traits
+        return 0 if Trait.INDEPENDENT in spec.traits else HEAVY
     returns_fields = spec.name in (b"HGETDEL", b"HGETEX")
     returns_data = bool(spec.traits & _RETURNS_DATA) and spec.name != b"SET"
-    return returns_data or returns_fields or spec.blocking is not None or spec.group == "scripting"
+    combines_values = spec.routing is Routing.TOGETHER and spec.growth is not None
+    is_open_ended = combines_values or spec.blocking is not None or spec.group == "scripting"
+    return HEAVY if returns_data or returns_fields or is_open_ended else 1
 
 
 ROUTES: Final[dict[bytes, Route]] = {

@@ -24,7 +24,9 @@ from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.patience import Patience
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
+from rafter_kv.server.front_end.round_trips import RoundTrips
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
@@ -301,10 +303,12 @@ class ClientRegistry:
         "is_shut_out",
         "kept_users",
         "memory",
+        "patience",
         "pause",
         "protocol_errors_total",
         "rejected_total",
         "request_bytes_total",
+        "round_trips",
         "searches_locked_total",
         "sentinel",
         "statistics",
@@ -327,6 +331,8 @@ class ClientRegistry:
         self.subscribers_cut_total = 0
         self.statistics = ClientStatistics()
         self.memory = ClientMemory()
+        self.patience = Patience()
+        self.round_trips = RoundTrips()
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.kept_users: Mapping[bytes, User] = {}

@@ -15,19 +15,22 @@ TURN_SECONDS: Final = 0.01
 class Turns:
     """Work that finds the turn over waits for a later iteration, first come, first served."""
 
-    __slots__ = ("_end_seconds", "_has_iterated", "_now_seconds", "_slices", "_waiting")
+    __slots__ = ("_clock", "_end_seconds", "_has_iterated", "_slices", "_waiting", "now_seconds")
 
     def __init__(self, slices: Slices) -> None:
         """Use the clock and the event loop of `slices`."""
         self._slices = slices
-        self._now_seconds = slices.now_seconds
+        self._clock = slices.now_seconds
+        self.now_seconds = 0.0
+        """The time that `is_over` has last read."""
         self._end_seconds = 0.0
         self._has_iterated = True  # since the turn began
         self._waiting: deque[Callable[[], None]] = deque()
 
     def is_over(self) -> bool:
         """Return whether further work has to `wait`."""
-        if self._now_seconds() <= self._end_seconds:
+        self.now_seconds = self._clock()
+        if self.now_seconds <= self._end_seconds:
             return False
         if not self._has_iterated:
             return True
@@ -41,7 +44,7 @@ class Turns:
             self._begin()
 
     def _begin(self) -> None:
-        self._end_seconds = self._now_seconds() + TURN_SECONDS
+        self._end_seconds = self._clock() + TURN_SECONDS
         self._has_iterated = False
         self._slices.call_soon(self._iterated)
 

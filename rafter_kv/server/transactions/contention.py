@@ -24,6 +24,7 @@ from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED
+from rafter_kv.server.transactions.round_pace import RoundPace
 from rafter_kv.server.transactions.sharing import Obstacles, has_search, is_short_write, related
 from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.timeouts import Deadlines
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
 COMMIT_BYTES: Final = 512 << 10
 """The size up to which more transactions can join a commit."""
 MEMBERS_MAX: Final = 256
-INTERACTIVE_MEMBERS_MAX: Final = 64
 INTERACTIVE_ROUNDS_MAX: Final = 64
 """Interactive commits in flight. Each may keep a Lua interpreter."""
 WAIT_TICKS_MAX: Final = 5
@@ -50,6 +50,7 @@ LINGER_MS_MAX: Final = 10
 """After a commit, the next waits for its clients to return: a quarter of its time, at most this.
 
 Otherwise the clients would form two halves that take turns."""
+_TICK_SECONDS: Final = 0.1
 _WIDE_PART: Final = 3
 """Writes that use less than one in so many groups rarely find a common coordinator group."""
 _SCATTERED_PART: Final = 3
@@ -154,6 +155,8 @@ class Round:
         self.keys: set[bytes] = set()
         self.waiting: list[Member] = []
         self.size_bytes = self.ticks = self.began_ms = 0
+        self.commit_seconds = 0.0
+        """How long it took, once it has committed."""
         self.expected = 0
         """After it ends: the number of waiters at which the next round starts immediately."""
         self.coordinator = 0
@@ -165,7 +168,7 @@ class Round:
         self.spans_groups = True
         """Whether it uses several groups; until that is known, whether its predecessor did."""
 
-    def accepts(self, member: Member) -> bool:
+    def accepts(self, member: Member, interactive_max: int) -> bool:
         """Return whether a member may follow the others. Watched keys are checked first."""
         if not self.is_open or self.is_interactive != (member.division is None):
             return False
@@ -175,7 +178,7 @@ class Round:
         if member.is_alone or first.is_alone:
             return False
         if self.is_interactive:
-            return count < INTERACTIVE_MEMBERS_MAX and not (member.watched or first.watched)
+            return count < interactive_max and not (member.watched or first.watched)
         has_space = self.size_bytes < COMMIT_BYTES and count < MEMBERS_MAX
         return has_space and self.keys.isdisjoint(member.watched)
 
@@ -204,6 +207,7 @@ class ContentionQueue:
         self._in_flight: dict[Round, None] = {}
         self._interactive: list[Round] = []
         self._obstacles = Obstacles()
+        self._pace = RoundPace(deadlines)
         self._usual_ticks = 0
 
     def add(self, member: Member) -> None:
@@ -229,7 +233,14 @@ class ContentionQueue:
             self._learn(round_, outcome)
         members, round_.is_open = round_.members, False
         round_.expected = len(members) + len(round_.waiting)
-        linger_ms = min((self._groups.lanes.now_ms() - round_.began_ms) // 4, LINGER_MS_MAX)
+        took_ms = self._groups.lanes.now_ms() - round_.began_ms
+        if outcome.status is Status.DONE:
+            round_.commit_seconds = took_ms / 1000
+            self._pace.note_commit(took_ms / 1000, len(members) if round_.is_interactive else 0)
+        elif outcome.status is Status.CONFLICT:
+            for member in members:
+                self._pace.renew(member.transaction)
+        linger_ms = min(took_ms // 4, LINGER_MS_MAX)
         is_crowded = bool(members) and round_.expected > 2 and not members[0].watched
         if linger_ms > 0 and is_crowded and self._call_later is not None:
             self._call_later(linger_ms / 1000, partial(self._release, round_))
@@ -250,7 +261,8 @@ class ContentionQueue:
                 if round_.ticks >= WAIT_TICKS_MAX:
                     for member in self._take_waiting(round_):
                         member.pool = b""
-                        self._enqueue(member)
+                        if not self._refuses(member, round_.ticks * _TICK_SECONDS):
+                            self._enqueue(member)
             elif round_.commit and round_.commit.tick() >= LATE_TICKS + self._usual_ticks:
                 self._bypass(round_, round_.commit)
 
@@ -266,7 +278,15 @@ class ContentionQueue:
                 if not awaited.isdisjoint(member.groups):
                     self._obstacles.add(awaited, member.keys)
         for member in self._take_waiting(round_):
-            self._enqueue(member)
+            if not self._refuses(member, 0.0):
+                self._enqueue(member)
+
+    def _refuses(self, member: Member, commit_seconds: float) -> bool:
+        """End a member that has waited for too long; return whether it has."""
+        refusal = self._pace.refusal(member.transaction, commit_seconds)
+        if refusal is not None:
+            member.transaction.finish(refusal)
+        return refusal is not None
 
     def _learn(self, round_: Round, outcome: RequestOutcome) -> None:
         if outcome.status is Status.DONE:
@@ -323,7 +343,7 @@ class ContentionQueue:
         return round_
 
     def _join(self, round_: Round, member: Member) -> None:
-        if not round_.accepts(member):
+        if not round_.accepts(member, self._pace.members_max):
             round_.waiting.append(member)
             if len(round_.waiting) == round_.expected:
                 self._release(round_)
@@ -422,9 +442,9 @@ class ContentionQueue:
         keys = round_.keys
         successor: Round | None = None
         for member in self._take_waiting(round_):
-            if self._deadlines.is_expired(member.transaction):
-                self._settle(member.transaction, EXPIRED)
-            elif member.checks < _CHECKS_MAX and not keys.isdisjoint(member.watched):
+            if self._refuses(member, round_.commit_seconds):
+                continue
+            if member.checks < _CHECKS_MAX and not keys.isdisjoint(member.watched):
                 self.add(member)
             else:
                 successor = successor or self._open_round(member)

@@ -1,8 +1,7 @@
 """The router of a server's shard: adds transaction lanes, detours and slot table epochs.
 
-It owns the routes of lanes, and decides when the parts in `detours.py`, `bystanders.py`,
-`deferred_reads.py`, `follower_reads.py` and `inquiry.py` act on a route. Beyond the invariants of
-`Router`, it keeps these:
+It owns the routes of lanes, and decides when the other modules of this package act on a route.
+Beyond the invariants of `Router`, it keeps these:
 
 - All unanswered commands that a connection has submitted to a group are on one route: the main
   route, or one detour. Only an inquiry takes some away. A lane has its own route to each group.
@@ -36,13 +35,21 @@ from rafter_kv.data.machine.steps import (
     transaction_length,
 )
 from rafter_kv.data.script_requests import has_scripts
-from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, charge_each
+from rafter_kv.server.front_end.in_flight.reply_slot import (
+    CommandSource,
+    Replies,
+    ReplySlot,
+    charge_each,
+)
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.round_trips import RoundTrips
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.kv_service.router.backlog import grant_time, has_backlog, sweep
+from rafterd.kv_service.router.batch_pace import BatchPace, note_work
 from rafterd.kv_service.router.bystanders import Owners
 from rafterd.kv_service.router.detours import (
     ASIDE,
@@ -56,6 +63,7 @@ from rafterd.kv_service.router.follower_reads import FollowerReads
 from rafterd.kv_service.router.inquiry import take_over
 from rafterd.kv_service.router.route_waits import report_deferred, report_route
 from rafterd.multiraft.routing.batch_forming import (
+    BATCH_COMMANDS_MAX,
     NO_WRITES,
 )
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
@@ -70,6 +78,8 @@ from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME, Router
 
 _ENTRY_SECONDS: Final = 0.5
 _PRECISION_SECONDS: Final = 0.05
+_STEPS: Final = 2
+"""A cross-group transaction takes about this many round trips."""
 
 
 class KvRouter(Router):
@@ -80,6 +90,8 @@ class KvRouter(Router):
         self._boundary = between_transactions
         self._detours = Detours(self._timeout.seconds, self._new_route)
         self._owners = Owners(self._timeout.seconds)
+        self._pace = BatchPace()
+        self.round_trips = RoundTrips()
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -111,13 +123,25 @@ class KvRouter(Router):
                 self._answer_bystanders(route, now_seconds)
                 if now_seconds < route.named_seconds + _ENTRY_SECONDS:
                     self._report_bystanders(route)
-            if route.queue.commands and _is_behind_long_work(route, now_seconds):
-                self._refuse_late(route, now_seconds)
             if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
                 self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(is_abandoned))
         if self.deferred.waiting:
             self.deferred.keep_only(self._busy)
         super().tick()
+
+    def queue_seconds(self) -> float:
+        """Return for how long the oldest command has waited behind a saturated leader."""
+        now_seconds = self._now_seconds()
+        loaded = [route for route in self._busy if has_backlog(route, now_seconds)]
+        return max([0.0] + [route.queue.waited_seconds for route in loaded])
+
+    def _end_waits(self, route: Route, due_seconds: float) -> None:
+        if has_backlog(route, due_seconds):
+            sweep(route, self._pace, due_seconds)
+            return
+        if _is_behind_long_work(route, due_seconds):
+            self._refuse_late(route, due_seconds)
+        super()._end_waits(route, due_seconds)
 
     def _refuse_late(self, route: Route, now_seconds: float) -> None:
         """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
@@ -220,6 +244,7 @@ class KvRouter(Router):
         )
         self._tickets[outbound.ticket] = outbound
         route.outstanding.append(outbound)
+        outbound.formed_seconds = self._now_seconds()
         self._watch(route)
         self._send_waiting(route)
         if slot.waiting:
@@ -300,11 +325,27 @@ class KvRouter(Router):
             # While a route is drained, all connections wait for its commands.
             is_urgent = route.group in self._draining_groups
             count = self.deferred.arrange(route, self._now_seconds(), is_urgent)
-        return 0 if route.outstanding and would_overtake(route) else count
+        if not route.outstanding:
+            return count
+        filled = 0.0
+        for each in route.outstanding:
+            filled += each.share
+        if route.main is not None and filled >= self._batches_outstanding_max:
+            route.outstanding[-1].is_full = True
+            return 0
+        return 0 if would_overtake(route) else count
 
     def _form(self, route: Route, count_max: int) -> None:
-        super()._form(route, count_max)
+        count, _ = route.queue.until_unit(count_max)
+        super()._form(
+            route, self._pace.fitting(route.queue.commands, min(count, BATCH_COMMANDS_MAX))
+        )
         outbound, reads = route.outstanding[-1], self.follower_reads
+        outbound.formed_seconds = now_seconds = self._now_seconds()
+        outbound.share, outbound.batches_in_flight = self._pace.filled, len(route.outstanding)
+        outbound.is_full = len(outbound.slots) < count_max
+        if has_backlog(route, now_seconds):
+            grant_time(outbound, now_seconds)
         if outbound.batch.write_positions is None or route.main is None:
             return
         may_overlap = route.queue.has_units or self._batches_outstanding_max > 1
@@ -313,11 +354,31 @@ class KvRouter(Router):
             if local is not None:
                 local.is_local = True
             if local is not None and local is not outbound:
+                local.formed_seconds, local.share = now_seconds, outbound.share
                 self.newest_ticket = local.ticket
                 self._tickets[local.ticket] = local
                 route.outstanding.append(local)
                 self.deferred.set_limit(local, len(self._tickets), may_overlap)
         self.deferred.set_limit(outbound, len(self._tickets), may_overlap)
+
+    def _note_answer(self, outbound: OutboundBatch) -> None:
+        if not outbound.formed_seconds:  # an inquiry
+            return
+        route, now_seconds = outbound.route, self._now_seconds()
+        seconds = now_seconds - outbound.formed_seconds
+        if route.main is route and outbound.is_full:
+            route.backlog_seconds = now_seconds
+            route.batch_seconds += (seconds - route.batch_seconds) / 4
+        if outbound.named is not None and (outbound.is_unit or route.main is None):
+            seconds -= outbound.work_seconds  # only smaller windows can shorten that
+            source = outbound.slots[0].source
+            if route.main is not None and isinstance(source, CommandSource):
+                source.trip_seconds_max = route.idle_seconds
+        if route.main is None:
+            seconds *= _STEPS
+        else:
+            self._pace.learn(outbound, now_seconds)
+        self.round_trips.note(seconds, now_seconds)
 
     def _request_in_place(self, outbound: OutboundBatch) -> Batch:
         assert self.follower_reads is not None, "it has chosen the batch"
@@ -335,6 +396,7 @@ class KvRouter(Router):
         route = outbound.route
         if results:
             self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
+            self._note_answer(outbound)
             self._finish(outbound, results)
         else:
             outbound.target, outbound.first_attempt = None, outbound.attempt + 1
@@ -365,6 +427,9 @@ class KvRouter(Router):
         route, slots, now_seconds = outbound.route, outbound.slots, self._now_seconds()
         route.busy_seconds = outbound.sent_seconds = now_seconds
         at = reply.start + max(0, len(reply.results) - 1)
+        note_work(outbound, reply, at, now_seconds)
+        if outbound.formed_seconds and has_backlog(route, outbound.formed_seconds):
+            grant_time(outbound, now_seconds)
         slot = slots[at] if at < len(slots) else None
         if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
             self.newest_answered = max(self.newest_answered, outbound.ticket)

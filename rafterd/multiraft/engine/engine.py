@@ -106,6 +106,7 @@ class Engine(RoundScheduler):
         # Replicas that are awake, or were touched since `release_sleeping`.
         self.active: list[Replica] = []
         self.slices = Slices(loop.call_soon, self._stop_for, now_seconds)
+        self.slices.keeps_up = True
         self._now_seconds = now_seconds
         self._buggify = buggify
         self._loop = loop

@@ -120,6 +120,11 @@ class CommandQueue:
         """The deadline of the first command."""
         return self._deadline_seconds
 
+    @property
+    def waited_seconds(self) -> float:
+        """How much of its timeout the first command has used; 0 if there is none."""
+        return max(0.0, self._timeout.start() - self._deadline_seconds) if self.commands else 0.0
+
     def set_deadline(self, deadline_seconds: float) -> None:
         """Give all commands a deadline that was started elsewhere."""
         self._deadline_seconds = deadline_seconds
@@ -275,6 +280,20 @@ class CommandQueue:
     def fail(self, count: int, error: str) -> None:
         """Remove the first `count` commands, and answer each with an error."""
         _, slots, positions = self.take(count)
+        deliver(slots, positions, [error] * len(slots))
+
+    def fail_chosen(self, chosen: list[bool], error: str) -> None:
+        """Do as `fail` with some of the first commands. The others keep their deadlines."""
+        if True not in chosen:
+            return
+        chosen = chosen + [False] * (len(self.commands) - len(chosen))
+        before = [0, *accumulate(map(int, chosen))]
+        marks = {at - before[at]: due for at, due in [(0, self._deadline_seconds), *self._marks]}
+        recalled_count = self._recalled_count - before[self._recalled_count]
+        _, slots, positions = self.take(self.postpone_others(chosen))
+        if self.commands:
+            self._deadline_seconds, self._recalled_count = marks.pop(0), recalled_count
+            self._marks = [*marks.items()]
         deliver(slots, positions, [error] * len(slots))
 
     def divide(self, numbers: dict[object, int], parts: "dict[int, CommandQueue]") -> None:

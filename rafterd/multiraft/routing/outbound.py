@@ -39,11 +39,14 @@ class OutboundBatch:
         "_due_seconds",
         "attempt",
         "batch",
+        "batches_in_flight",
         "epoch",
         "final_positions",
         "first_attempt",
         "first_page_seconds",
+        "formed_seconds",
         "granted_bytes",
+        "is_full",
         "is_local",
         "is_read",
         "is_unit",
@@ -51,20 +54,24 @@ class OutboundBatch:
         "locks",
         "lost_with",
         "moved",
+        "named",
         "newest_ahead",
         "poisoned",
         "poisoned_after",
         "positions",
         "recalled_attempt",
+        "reported_seconds",
         "results",
         "route",
         "sent_seconds",
+        "share",
         "slots",
         "target",
         "term",
         "ticket",
         "unresolved",
         "wanted_attempt",
+        "work_seconds",
     )
 
     def __init__(
@@ -125,6 +132,17 @@ class OutboundBatch:
         """With a limit: the commands that cannot be repeated."""
         self.granted_bytes = 0
         """The size of the replies to its reads that were deferred before."""
+        self.formed_seconds = 0.0
+        self.is_full = False
+        """Whether it has left commands in the queue."""
+        self.share = 0.0
+        """Its expected work, as a part of a full batch."""
+        self.batches_in_flight = 1
+        """How many were in flight on its route when it was formed."""
+        self.work_seconds = self.reported_seconds = 0.0
+        """For how long the leader has reported work, and when it last did."""
+        self.named: list[int] | None = None
+        """A sample of the commands that the leader has reported to work on."""
 
     @property
     def deadline_seconds(self) -> float:
@@ -139,6 +157,10 @@ class OutboundBatch:
     def extend_deadline(self) -> None:
         """Give the batch the whole timeout again."""
         self._deadline_seconds = self.route.timeout.extend(self._deadline_seconds)
+
+    def start_late(self, deadline_seconds: float) -> None:
+        """Give the batch at least this deadline, for all its commands."""
+        self._deadline_seconds = self._due_seconds = max(self._deadline_seconds, deadline_seconds)
 
     def has_target(self) -> bool:
         """Return whether the batch has been sent.
@@ -199,6 +221,8 @@ class Route:
     __slots__ = (
         "avoid_node",
         "avoid_term",
+        "backlog_seconds",
+        "batch_seconds",
         "busy_seconds",
         "connections",
         "detour",
@@ -210,6 +234,7 @@ class Route:
         "epoch",
         "forward_until_seconds",
         "group",
+        "idle_seconds",
         "is_busy",
         "is_dirty",
         "is_held",
@@ -229,6 +254,7 @@ class Route:
         "swept_seconds",
         "term",
         "timeout",
+        "worked_seconds",
     )
 
     def __init__(
@@ -276,6 +302,14 @@ class Route:
         """When the leader was last known to work on a long batch."""
         self.named_seconds = float("-inf")
         """When that was last a batch of this route."""
+        self.worked_seconds = float("-inf")
+        """When a batch last kept the leader busy."""
+        self.backlog_seconds = float("-inf")
+        """When the leader last answered a full batch."""
+        self.batch_seconds = 0.0
+        """The average time of recent full batches."""
+        self.idle_seconds = float("inf")
+        """The time of a round trip without the leader's work."""
         self.doubt_seconds = 0.0
         """A timed-out batch may remain queued at the leader until this time."""
         self.swept_seconds = 0.0

@@ -463,6 +463,7 @@ class Router:
         route.doubt_seconds = 0.0
         if batch.sequence:
             route.done_session, route.done_sequence = batch.session, batch.sequence
+        self._note_answer(outbound)
         self._finish(outbound, results)
 
     def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
@@ -599,15 +600,19 @@ class Router:
                     if any(self._is_overdue(o, now_seconds) for o in route.outstanding):
                         self._repeat(route)
             if route.queue.commands:
-                late_count = route.queue.count_due(due_seconds)
-                if late_count:
-                    self._fail_waiting(route, self._unanswered(route), late_count)
-                elif self._leaders.is_beyond_repair(route):
-                    self._fail_waiting(route, DAMAGED, len(route.queue.commands))
+                self._end_waits(route, due_seconds)
                 if route.queue.commands:
                     route.queue.mark_arrivals()
                     if not route.is_dirty:
                         self._mark(route)
+
+    def _end_waits(self, route: Route, due_seconds: float) -> None:
+        """Fail the unsent commands that are due, or all if no leader can come."""
+        late_count = route.queue.count_due(due_seconds)
+        if late_count:
+            self._fail_waiting(route, self._unanswered(route), late_count)
+        elif self._leaders.is_beyond_repair(route):
+            self._fail_waiting(route, DAMAGED, len(route.queue.commands))
 
     def refuse_unsent(self, group: int) -> None:
         """Fail now the commands of a group that no leader can have received."""
@@ -697,6 +702,9 @@ class Router:
         """Give a batch and the commands after it more time, since its leader is working."""
         outbound.prolong(now_seconds)
         outbound.route.queue.extend_deadlines()
+
+    def _note_answer(self, outbound: OutboundBatch) -> None:
+        """Handle a batch whose results are about to be delivered."""
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Handle BLOCKED or RECALLED."""

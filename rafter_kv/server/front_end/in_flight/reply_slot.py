@@ -31,6 +31,7 @@ Combine: TypeAlias = Callable[[list[Result]], Result]
 PENDING: Final[str] = b"+PENDING".decode()
 """A placeholder for a reply that is delivered later. Compared by identity: a decoded string is
 never the same object as a literal."""
+UNLIMITED: Final = 1e9
 REPLY_LOST: Final = RequestOutcome(
     Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
 )
@@ -52,9 +53,11 @@ class CommandSource:
         "expected_slots",
         "finds_data",
         "is_checked",
+        "is_loading",
         "is_transaction",
         "listed_slots",
         "protocol",
+        "trip_seconds_max",
     )
 
     def __init__(self, answers_for_shard: bool) -> None:
@@ -62,6 +65,10 @@ class CommandSource:
         self.finds_data = False
         """Whether its last blocking command has got data without waiting."""
         self.is_checked = False
+        self.is_loading = False
+        """Whether its present pipeline has had to wait for the window."""
+        self.trip_seconds_max = UNLIMITED
+        """Set for the window if its own transaction has just made the round trips long."""
         self.is_transaction = False
         self.listed_slots: Slots = ()
         """On a shard's port: the slots that a cluster client probably expects there."""
@@ -87,6 +94,10 @@ class CommandSource:
         client disconnects.
         """
         raise NotImplementedError
+
+    def gives_up_before(self, _answer_seconds: float, /) -> bool:
+        """Return whether an answer at that time would be in vain: see `Patience`."""
+        return False
 
     def may_chain(self) -> bool:
         """Return whether the commands behind a blocking one may be sent together with it."""
@@ -191,6 +202,7 @@ class ReplySlot(Replies):
         "command",
         "commands",
         "database",
+        "dispatched_seconds",
         "has_blocked",
         "has_errors",
         "held_bytes",
@@ -203,7 +215,7 @@ class ReplySlot(Replies):
         "requests",
         "script_calls",
         "sent_bytes",
-        "window_count",
+        "weight",
     )
 
     def __init__(self, connection: CommandSource, count: int, request_bytes: int) -> None:
@@ -226,8 +238,10 @@ class ReplySlot(Replies):
         """`PushQueue.added_bytes` when it was completed."""
         self.ready_count = 0
         """While it is incomplete: how many of its replies may be sent already."""
-        self.window_count = 0
-        """How many of its commands may have large replies."""
+        self.weight = 0
+        """How much of its connection's window it takes."""
+        self.dispatched_seconds = 0.0
+        """When it entered the window, by the shard's clock."""
 
     @property
     def is_ready(self) -> bool:

@@ -63,6 +63,7 @@ class Transaction:
         "is_interactive",
         "is_small",
         "messages",
+        "renewals",
         "source",
         "steps",
         "user",
@@ -78,6 +79,8 @@ class Transaction:
         self.watched: Watched | None = None
         self.deadline_seconds = 0.0
         """It does not start after this time. If 0, the coordinator sets it."""
+        self.renewals = 0
+        """How often it has got a new deadline while it queued: see `RoundPace`."""
         self.is_atomic = False
         """Whether a refusal of one command refuses all, as in a MULTI."""
         self.is_small = False

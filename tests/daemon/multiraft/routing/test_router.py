@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_kv.data.machine.steps import NOT_STARTED
 from rafterd.kv_service.router_errors import DAMAGED, NO_LEADER, UNKNOWN_OUTCOME
 from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
 from rafterd.multiraft.routing.batch_forming import BATCH_BYTES_MAX
@@ -158,7 +159,8 @@ def test_the_timeout_counts_from_submission_for_commands_left_out_of_a_batch() -
     bench.tick()
     assert not is_open(slot)
     assert slot.replies[0] == "+OK"
-    assert slot.replies[-1] == NO_LEADER
+    assert slot.replies[-1] == NOT_STARTED
+    assert {*slot.replies} == {"+OK", NOT_STARTED}
 
 
 def test_later_commands_keep_their_own_deadline_when_older_ones_time_out() -> None:

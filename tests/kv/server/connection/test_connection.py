@@ -14,6 +14,7 @@ import uvloop
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.server.connection.connection import RespConnection
+from rafter_kv.server.connection.window import COMMANDS_FIRST, HEAVY
 from rafter_kv.server.front_end.front_end import ClientLimits
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_transport.tls_session import TlsSession
@@ -498,7 +499,7 @@ def test_a_half_closed_tls_client_still_gets_its_replies(
             session.send_close_notify()
         client.send(session.outgoing())
         client.socket.shutdown(socket.SHUT_WR)
-        wait_for(lambda: tls_server.front_end.pending_count == count)
+        wait_for(lambda: tls_server.front_end.pending_count == min(count, HEAVY * COMMANDS_FIRST))
         tls_server.call(tls_server.front_end.release)
         replies = b"".join(b":%d\r\n" % (number + 1) for number in range(count))
         assert session.receive(client.rest()) == replies

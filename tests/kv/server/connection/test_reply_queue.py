@@ -2,6 +2,7 @@
 
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.connection.reply_queue import ReplyQueue
+from rafter_kv.server.connection.window import HEAVY
 from tests.kv.fake_front_end import FakeFrontEnd
 
 
@@ -10,9 +11,9 @@ def round_trips(count, reply, budget_bytes):
     front_end, rounds = FakeFrontEnd(1), []
     front_end.clients.memory.limit_bytes = budget_bytes
     connection, queue = RespConnection(front_end), ReplyQueue(front_end)
-    while size := min(queue.window, count - sum(rounds)):
+    while size := min(queue.window.size // HEAVY, count - sum(rounds)):
         slot = queue.begin_slot(connection, [[b"GET", b"k"]] * size, 0)
-        assert all(queue.enter_window(slot, at) for at in range(size))
+        assert all(queue.enter_window(slot, at, HEAVY) for at in range(size))
         slot.replies[:] = [reply] * size
         queue.count_completed(slot)
         rounds.append(size)

@@ -1,0 +1,75 @@
+"""How long a client has waited for its replies, and whether it will go on waiting."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import final
+
+from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.patience import application_of
+from rafter_kv.version import CLIENT_NAME
+
+
+@final
+class ClientWait:
+    """One connection's side of `Patience`. Its times are those of the shard's clock."""
+
+    __slots__ = (
+        "_application", "_asked_seconds", "_closed_after_seconds", "_is_in_vain", "_now_seconds",
+        "_opened_seconds",
+    )  # fmt: skip
+
+    def __init__(self, now_seconds: Callable[[], float]) -> None:
+        self._now_seconds = now_seconds
+        self._opened_seconds = self._asked_seconds = now_seconds()
+        self._closed_after_seconds = -1.0  # while the client has not closed
+        self._is_in_vain = False
+        self._application = 0  # found when needed, since each request may change it
+
+    def note_input(self) -> None:
+        """Begin a wait."""
+        self._asked_seconds, self._is_in_vain, self._application = self._now_seconds(), False, 0
+
+    def note_progress(self) -> None:
+        """Begin to wait for the next replies of a pipeline."""
+        self._asked_seconds = self._now_seconds()
+
+    def note_close(self, connection: ClientConnection) -> None:
+        """Record that the client has closed, or shut down its sending side."""
+        if self._closed_after_seconds >= 0:
+            return
+        self._closed_after_seconds = 0.0
+        if connection.unanswered_commands and _may_time_out(connection):
+            now_seconds = self._now_seconds()
+            self._closed_after_seconds = now_seconds - self._asked_seconds
+            connection.front_end.clients.patience.note_close(
+                self._application_of(connection), self._closed_after_seconds, now_seconds
+            )
+
+    def is_in_vain(self, connection: ClientConnection, answer_seconds: float) -> bool:
+        """See `CommandSource.gives_up_before`. A yes holds for all input up to now."""
+        if self._is_in_vain or not _may_time_out(connection):
+            return self._is_in_vain and connection.blocked is None
+        patience = connection.front_end.clients.patience
+        application = self._application_of(connection)
+        if self._closed_after_seconds >= 0:
+            self._is_in_vain = patience.has_given_up(
+                application, self._closed_after_seconds, answer_seconds
+            )
+        else:
+            self._is_in_vain = patience.will_give_up(
+                application, self._opened_seconds, self._asked_seconds, answer_seconds
+            )
+        return self._is_in_vain
+
+    def _application_of(self, connection: ClientConnection) -> int:
+        self._application = self._application or application_of(
+            connection.peer_address, connection.user.name, connection.library_name, connection.name
+        )
+        return self._application
+
+
+def _may_time_out(connection: ClientConnection) -> bool:
+    """Return whether an application expects a prompt reply. Administration always waits."""
+    is_prompt = connection.blocked is None and not connection.silent_count
+    return is_prompt and connection.name != CLIENT_NAME

@@ -1,0 +1,64 @@
+"""The rules for cross-group transactions that queue because of load.
+
+They are those of a route's backlog: a long pipeline only waits, and a transaction is refused once
+its client is about to give up. Interactive commits then get shorter, so that others are in time.
+"""
+
+from typing import Final, final
+
+from rafter_core.sessions.outcome import RequestOutcome
+from rafter_kv.server.front_end.in_flight.transaction import Transaction
+from rafter_kv.server.front_end.patience import OVERLOADED
+from rafter_kv.server.transactions.outcomes import EXPIRED
+from rafter_kv.server.transactions.timeouts import Deadlines
+
+INTERACTIVE_MEMBERS_MAX: Final = 64
+_WORK_SECONDS: Final = 0.15
+"""How much longer than two of the quickest a commit may take, while clients give up."""
+_REFUSING_SECONDS: Final = 2.0
+_RENEWALS_MAX: Final = 16
+
+
+@final
+class RoundPace:
+    """Follows the commits of one shard."""
+
+    def __init__(self, deadlines: Deadlines) -> None:
+        self._deadlines = deadlines
+        self.members_max = INTERACTIVE_MEMBERS_MAX
+        """Of an interactive commit."""
+        self._least_seconds = float("inf")
+        self._committed_seconds = self._refused_seconds = float("-inf")
+
+    def note_commit(self, seconds: float, interactive_count: int) -> None:
+        """Take a commit that has succeeded, with its number of members if it was interactive."""
+        self._committed_seconds = now_seconds = self._deadlines.now_seconds()
+        if not interactive_count:
+            return
+        self._least_seconds = min(seconds, 1.01 * self._least_seconds + 1e-4)
+        target_seconds = _WORK_SECONDS + 2 * self._least_seconds
+        if seconds > target_seconds and now_seconds < self._refused_seconds + _REFUSING_SECONDS:
+            self.members_max = max(2, int(interactive_count * target_seconds / seconds))
+        elif interactive_count >= self.members_max:
+            self.members_max = min(self.members_max * 9 // 8 + 1, INTERACTIVE_MEMBERS_MAX)
+
+    def refusal(self, transaction: Transaction, commit_seconds: float) -> RequestOutcome | None:
+        """Return why a transaction that has waited must not start, if a commit takes so long."""
+        deadlines = self._deadlines
+        now_seconds = deadlines.now_seconds()
+        if self._is_moving() and transaction.source.gives_up_before(now_seconds + commit_seconds):
+            self._refused_seconds = now_seconds
+            return OVERLOADED
+        self.renew(transaction)
+        return EXPIRED if deadlines.is_expired(transaction) else None
+
+    def renew(self, transaction: Transaction) -> None:
+        """Give part of a long pipeline a new deadline, if it has waited while others committed."""
+        may_renew = transaction.source.is_loading and transaction.renewals < _RENEWALS_MAX
+        if may_renew and self._is_moving() and self._deadlines.has_waited(transaction):
+            transaction.renewals += 1
+            self._deadlines.start(transaction)
+
+    def _is_moving(self) -> bool:
+        deadlines = self._deadlines
+        return deadlines.now_seconds() < self._committed_seconds + deadlines.timeout_seconds

@@ -1,0 +1,95 @@
+"""Decides about the commands that queue on a route because its leader is saturated.
+
+A route has a *backlog* while its leader answers batches that could not take the whole queue.
+
+- A *loader*, a connection whose pipeline exceeds its window, only waits. Its commands would
+  otherwise still be in its socket, where no timeout runs. A few commands of others may pass them.
+- Other commands are refused at their deadline, or once their client is about to give up.
+
+Lanes have no backlog, so no step of a transaction that holds locks is refused here.
+"""
+
+from typing import Final
+
+from rafter_core.sessions.completion import Completion
+from rafter_kv.data.machine.steps import NOT_STARTED
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
+from rafter_kv.server.front_end.patience import OVERLOADED
+from rafterd.kv_service.router.batch_pace import BatchPace
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.requests import LATE_SHARE
+
+_BACKLOG_SHARE: Final = 0.5
+"""A backlog lasts for this part of the timeout after an answer."""
+_GRACE_SHARE: Final = 0.25
+_GRACE_BATCHES: Final = 4
+_STANDING_SECONDS: Final = 0.1
+_PASSING_COMMANDS_MAX: Final = 1024
+_PASSING_SHARE_MAX: Final = 0.5
+"""Others pass the loaders only if they leave them the rest of the next batch."""
+
+
+def has_backlog(route: Route, now_seconds: float) -> bool:
+    """Return whether commands wait on a route because of load."""
+    return now_seconds < route.backlog_seconds + _BACKLOG_SHARE * route.timeout.seconds
+
+
+def grant_time(outbound: OutboundBatch, now_seconds: float) -> None:
+    """Give a batch of a backlog time to finish, so that its outcome is not in doubt.
+
+    Each keepalive renews that time, until the batch itself has taken the whole timeout.
+    """
+    route = outbound.route
+    seconds = route.timeout.seconds
+    if not _is_loader(outbound.slots[0]):
+        seconds = min(seconds, max(_GRACE_SHARE * seconds, _GRACE_BATCHES * route.batch_seconds))
+    outbound.start_late(min(now_seconds + seconds, outbound.formed_seconds + route.timeout.seconds))
+
+
+def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
+    """Apply the rules above to a route with a backlog."""
+    queue, timeout_seconds = route.queue, route.timeout.seconds
+    if queue.waited_seconds < min(_STANDING_SECONDS, timeout_seconds / 2):
+        return
+    _refuse_hopeless(route, pace, now_seconds + route.batch_seconds)
+    reserve_seconds = max(route.batch_seconds, timeout_seconds / LATE_SHARE)
+    late_count = queue.count_due(now_seconds + min(reserve_seconds, _GRACE_SHARE * timeout_seconds))
+    if late_count:
+        queue.fail_chosen(_are_others(queue.slots[:late_count]), NOT_STARTED)
+    if not queue.commands or not _is_loader(queue.slots[0]):
+        return
+    are_others = _are_others(queue.slots)
+    if 0 < are_others.count(True) <= _PASSING_COMMANDS_MAX:
+        others = [queue.commands[at] for at, is_other in enumerate(are_others) if is_other]
+        pace.fitting(others, len(others))
+        if pace.filled <= _PASSING_SHARE_MAX:
+            queue.postpone_others(are_others)
+
+
+def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> None:
+    """Refuse the commands whose clients will not wait until `answer_seconds`."""
+    slots = route.queue.slots
+    if pace.fitting(route.queue.commands, len(slots)) == len(slots):
+        return  # nobody would gain
+    # A request that has begun is finished.
+    verdicts: dict[object, bool] = {each.slots[-1].source: False for each in route.outstanding}
+    chosen: list[bool] = []
+    last: Completion | None = None
+    is_chosen = False
+    for slot in slots:
+        if slot is not last:
+            last, source = slot, slot.source
+            if source not in verdicts and isinstance(source, CommandSource):
+                verdicts[source] = source.gives_up_before(answer_seconds)
+            is_chosen = verdicts.get(source, False) and not isinstance(slot, Gather)
+        chosen.append(is_chosen)
+    route.queue.fail_chosen(chosen, OVERLOADED)
+
+
+def _are_others(slots: list[Completion]) -> list[bool]:
+    return [not _is_loader(slot) for slot in slots]
+
+
+def _is_loader(slot: Completion) -> bool:
+    source = slot.source
+    return isinstance(source, CommandSource) and source.is_loading

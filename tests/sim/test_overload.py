@@ -1,0 +1,111 @@
+"""Real connections, routers and leaders past their capacity, in virtual time."""
+
+import pytest
+
+from tests.sim.load import GAVE_UP, Application, charge_for_scripts, script
+from tests.sim.scripted import ask, let_pass, scripted
+
+COST = 0.02
+CAPACITY = 1 / COST
+WORK = [script(COST)]
+ACROSS = [script(COST, b"done", b"a", b"b")]
+CHEAP = [(b"INCR", b"{done}other")]
+LAYOUTS = pytest.mark.parametrize(
+    ("layout", "work"),
+    [
+        pytest.param({"nodes": 1}, WORK, id="one node", marks=pytest.mark.quick),
+        pytest.param({"shards": 2}, WORK, id="six routers"),
+        pytest.param({"groups": 2}, WORK, id="one of two groups"),
+        pytest.param({"groups": 2}, ACROSS, id="across groups"),
+    ],
+)
+
+
+@pytest.fixture(autouse=True)
+def _costly_scripts(monkeypatch):
+    charge_for_scripts(monkeypatch)
+
+
+@LAYOUTS
+def test_a_bulk_load_only_takes_its_time(layout, work):
+    with scripted(**layout) as cluster:
+        loaders, other = Application(cluster, "loader"), Application(cluster, "other")
+        for _ in range(12):
+            loaders.send(work * 60)
+        other.repeat(CHEAP, 14, pause_seconds=0.2)
+        assert loaders.finish() == {"ok": 720}
+        assert [*other.finish()] == ["ok"]
+        assert ask(cluster, 1, "GET done") == ["720"]
+        assert loaders.longest_seconds < 1.3 * 720 * COST
+
+
+@LAYOUTS
+def test_one_loader_delays_another_client_by_less_than_a_second(layout, work):
+    with scripted(**layout) as cluster:
+        loader, other = Application(cluster, "loader"), Application(cluster, "other")
+        loader.send(work * 400)
+        other.repeat(CHEAP, 8, pause_seconds=0.2)
+        assert loader.finish() == {"ok": 400}
+        assert [*other.finish()] == ["ok"]
+        assert other.longest_seconds < 1
+
+
+@LAYOUTS
+def test_a_burst_is_served_at_capacity_and_ends(layout, work):
+    with scripted(**layout) as cluster:
+        pool = Application(cluster, "pool", timeout_seconds=1.0)
+        pool.offer(work, 3 * CAPACITY, 7)  # its timeout is not known at first
+        assert pool.offer(work, 3 * CAPACITY, 4)["ok"] > 0.7 * 4 * CAPACITY
+        pool.offer(work, CAPACITY / 2, 2)
+        assert [*pool.offer(work, CAPACITY / 2, 2)] == ["ok"]
+        assert {*pool.finish()} == {"ok", "BUSY", GAVE_UP}
+
+
+def test_an_impatient_application_gets_no_other_refused():
+    with scripted(nodes=1) as cluster:
+        pool, patient = Application(cluster, "pool", 1.0), Application(cluster, "patient")
+        pool.offer(WORK, 3 * CAPACITY, 4)
+        patient.repeat(WORK, 4, clients=60)
+        assert pool.offer(WORK, 3 * CAPACITY, 4)["BUSY"]
+        assert [*patient.finish()] == ["ok"]
+        pool.finish()
+
+
+def test_a_client_that_sends_and_closes_is_served_while_its_application_is_refused():
+    with scripted(nodes=1) as cluster:
+        pool = Application(cluster, "pool", 1.0)
+        pool.offer(WORK, 3 * CAPACITY, 4)
+        for _ in range(50):
+            pool.send([script(COST, b"sent")], reads=False)
+        assert pool.offer(WORK, 3 * CAPACITY, 3)["BUSY"]
+        pool.finish()
+        assert ask(cluster, 1, "GET sent") == ["50"]
+
+
+def test_a_patient_crowd_gets_no_error():
+    with scripted(shards=2) as cluster:
+        crowd = Application(cluster, "crowd")
+        crowd.repeat(WORK, 7, clients=int(1.5 * CAPACITY))
+        assert [*crowd.finish()] == ["ok"]
+
+
+@LAYOUTS
+def test_a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt(layout, work):
+    with scripted(**layout) as cluster:
+        crowd = Application(cluster, "crowd")
+        crowd.repeat(work, 5, clients=int(8 * CAPACITY))
+        outcomes = crowd.finish()
+        assert {*outcomes} == {"ok", "BUSY"}
+        assert ask(cluster, 1, "GET done") == [str(outcomes["ok"])]
+
+
+def test_a_slow_disk_shrinks_no_window_or_batch():
+    with scripted(nodes=1) as cluster:
+        loader = Application(cluster, "loader")
+        loader.send([script(0)] * 20)
+        loader.finish()
+        cluster.nodes[1].disk.sync_seconds = (0.3, 0.3)
+        let_pass(cluster, 1)
+        loader.send([script(0)] * 600 + CHEAP * 5000)
+        assert loader.finish() == {"ok": 5620}
+        assert 4 * 0.3 < loader.longest_seconds < 20 * 0.3
