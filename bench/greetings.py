@@ -12,13 +12,11 @@ import statistics
 from collections.abc import Callable
 from functools import partial
 
-from hiredis import pack_command
-
 from bench.figures import Figure, show
 from bench.overload.servers import Server, running
 from bench.transactions import cpu_time
 from rafter_kv.compilation import describe
-from tests.support.raw_client import RawClient
+from tests.support.raw_client import RawClient, request
 
 HANDSHAKE = [b"HELLO 3", b"CLIENT SETINFO LIB-NAME ioredis", b"CLIENT SETINFO LIB-VER 6.0.0"]
 CROWD = 50
@@ -30,9 +28,9 @@ def greet(port: int, *, pipelines: list[list[bytes]], together: int) -> None:
         with contextlib.ExitStack() as stack:
             clients = [stack.enter_context(RawClient(port)) for _ in range(together)]
             for lines in pipelines:
-                request = b"".join(pack_command(tuple(line.split())) for line in lines)
+                data = b"".join(request(*line.split()) for line in lines)
                 for client in clients:
-                    client.send(request)
+                    client.send(data)
                 for client in clients * len(lines):
                     client.reply()
 

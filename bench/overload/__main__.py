@@ -13,18 +13,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import hiredis
 import uvloop
 
 from bench.overload.load import Clients, Point, Pool, Shared, capacity, offer
 from bench.overload.plot import Curves, plot
 from bench.overload.servers import NAMES, running
 from bench.pages import PAGES, ROOT, add_update_option, machine, markdown, publish
+from tests.support.raw_client import request
 
 CLIENTS: dict[str, type[Clients]] = {"Pool": Pool, "Shared connections": Shared}
 FACTORS = (0.5, 0.9, 1.2, 2.0, 5.0)
 CAPACITY = 1000
-SCRIPT = "for i = 1, ARGV[1] do redis.call('HINCRBY', KEYS[1], i % 16, 1) end return 1"
+SCRIPT = b"for i = 1, ARGV[1] do redis.call('HINCRBY', KEYS[1], i % 16, 1) end return 1"
 
 
 class Work(NamedTuple):
@@ -37,7 +37,7 @@ class Work(NamedTuple):
 
 def script(writes: int) -> bytes:
     """Return a request."""
-    return hiredis.pack_command(("EVAL", SCRIPT, 1, "counts", writes))
+    return request(b"EVAL", SCRIPT, b"1", b"counts", b"%d" % writes)
 
 
 def calibrate(name: str, seconds: float) -> Work:

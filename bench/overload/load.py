@@ -11,6 +11,7 @@ from typing import NamedTuple, cast
 
 import hiredis
 
+from tests.support import raw_client
 from tests.support.ports import HOST
 
 TIMEOUT_SECONDS = 1.0
@@ -18,7 +19,7 @@ ATTEMPTS = 3
 DRAIN_SECONDS_MAX = 15.0
 POOL_CONNECTIONS = 2000
 SHARED_CONNECTIONS = 50
-GREETING = hiredis.pack_command(("CLIENT", "SETNAME", "bench"))
+GREETING = raw_client.request(b"CLIENT", b"SETNAME", b"bench")
 
 
 class Connection(asyncio.Protocol):

@@ -241,6 +241,11 @@ class SharedState:
         """Return the sum of one counter over all shards."""
         return sum(self._words[counter : self._groups_base : COUNTER_WORDS])
 
+    def totals(self) -> list[int]:
+        """Return `total` of every counter."""
+        rows = [self.counter_words(shard).tolist() for shard in range(self.shards)]
+        return rows[0] if len(rows) == 1 else [sum(column) for column in zip(*rows, strict=True)]
+
     def counter_words(self, shard: int) -> memoryview:
         """Return the counters of one shard for hot paths: `words[Counter.READS_TOTAL] += n`."""
         at = self._checked(shard) * COUNTER_WORDS

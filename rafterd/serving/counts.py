@@ -11,6 +11,7 @@ words for its name, and one for the number of replies.
 
 from array import array
 from collections.abc import Callable, Iterator
+from operator import sub
 
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.front_end import ClientRegistry
@@ -23,7 +24,6 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
     ClientStatistics,
 )
 from rafterd.counters import Counter
-from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
 
 SAMPLE_SECONDS = 1.0
@@ -61,13 +61,12 @@ class CountReader:
         self._shared = shared
         self._since_reset = since_reset
 
-    def total(self, counter: CounterId) -> int:
-        """Return the sum of a counter that only grows."""
-        total = self._shared.total(counter)
-        if self._since_reset:
-            shards = range(self._shared.shards)
-            total -= sum(self._shared.origin_words(shard)[counter] for shard in shards)
-        return total
+    def totals(self) -> list[int]:
+        """Return the sum of each counter. `since_reset` suits only those that grow."""
+        totals = self._shared.totals()
+        for shard in range(self._shared.shards if self._since_reset else 0):
+            totals = [*map(sub, totals, self._shared.origin_words(shard)[:COUNTER_WORDS].tolist())]
+        return totals
 
     def commands(self) -> dict[str, list[int]]:
         """Return the rows of all commands that were called or rejected, by name in lower case."""
@@ -98,6 +97,8 @@ class CountReader:
         errors: dict[str, int] = {}
         for words, origins in self._statistics():
             for at in range(_ERRORS_AT, STATISTICS_WORDS, _ERROR_WORDS):
+                if not words[at + 2]:
+                    break  # the rows are filled in order
                 name = words[at : at + 2].tobytes().rstrip(b"\0").decode()
                 count = words[at + 2] - (0 if origins is None else origins[at + 2])
                 if count:
@@ -127,7 +128,7 @@ class ClientCounts(CountReader):
         self._sampled = [0] * len(_RATES)
         self.on_sample: Callable[[float], None] = lambda _now_seconds: None
 
-    def publish(self) -> None:
+    def publish(self, *, with_commands: bool = True) -> None:
         """Write the current counts of this shard to the shared memory."""
         counters, clients = self._counters, self._clients
         statistics = clients.statistics
@@ -150,8 +151,10 @@ class ClientCounts(CountReader):
         counters[Counter.MESSAGES_DROPPED_TOTAL] = self._messages.dropped_total
         counters[Counter.SUBSCRIBERS_CUT_TOTAL] = clients.subscribers_cut_total
         if statistics.changes != self._published_changes:
-            self._published_changes = statistics.changes
-            self._publish_statistics(statistics)
+            self._publish_errors(statistics)
+            if with_commands:
+                self._published_changes = statistics.changes
+                self._publish_commands(statistics)
 
     def sample(self, now_seconds: float) -> None:
         """Update the rates if `SAMPLE_SECONDS` have passed. Call it after `publish`."""
@@ -178,13 +181,15 @@ class ClientCounts(CountReader):
             origins[:COUNTER_WORDS] = self._shared.counter_words(shard)
             origins[COUNTER_WORDS:] = self._shared.statistics_words(shard)
 
-    def _publish_statistics(self, statistics: ClientStatistics) -> None:
+    def _publish_commands(self, statistics: ClientStatistics) -> None:
         words = self._words
         for name, count in statistics.commands.items():
             row_at = _ROW_AT.get(name)
             if row_at is not None:
                 words[row_at : row_at + ROW_WORDS] = memoryview(array("Q", count.row()))
-        at = _ERRORS_AT
+
+    def _publish_errors(self, statistics: ClientStatistics) -> None:
+        words, at = self._words, _ERRORS_AT
         for error, answered in statistics.errors.items():
             name = error.encode("utf-8", "replace")[:_NAME_BYTES].ljust(_NAME_BYTES, b"\0")
             words[at : at + 2] = memoryview(name).cast("Q")

@@ -369,12 +369,19 @@ class ClientFront:
         )
 
     def server_info(
-        self, groups: Sequence[int] | None = None
+        self, groups: Sequence[int] | None = None, *, with_commands: bool = False
     ) -> Mapping[str, Mapping[str, object]]:
         """Return the fields of INFO. Keys are counted in `groups`, or in all groups of the node."""
-        self.counts.publish()
+        self.counts.publish(with_commands=with_commands)
         self._budget.publish()
-        return node_information(self._config, self._shared, self._shard, self.counts, groups)
+        return node_information(
+            self._config,
+            self._shared,
+            self._shard,
+            self.counts,
+            groups,
+            with_commands=with_commands,
+        )
 
     def command_rows(self) -> Mapping[str, list[int]]:
         """Return the statistics of the node's commands since the last CONFIG RESETSTAT."""

@@ -28,6 +28,13 @@ from rafterd.serving.counts import CountReader, used_bytes
 from rafterd.serving.saves import save_information
 
 _PERCENTILES = (50, 99, 99.9)
+_DECLARED = [
+    (counter, title, field, title == "Stats" and counter.name.endswith("_TOTAL"))
+    for counter in Counter.ALL
+    if counter.info
+    for title, _, field in [counter.info.partition(".")]
+]
+"""Each counter with its section, its field, and whether CONFIG RESETSTAT resets it."""
 
 
 def node_information(
@@ -36,13 +43,15 @@ def node_information(
     shard: int,
     counts: CountReader,
     groups: Sequence[int] | None = None,
+    *,
+    with_commands: bool = True,
 ) -> Mapping[str, Mapping[str, object]]:
     """Return the fields of INFO by section, for a client of `shard`.
 
     Keys are counted in `groups`, or in all groups with a replica on this node.
     """
     errors = counts.errors()
-    rows = sorted(counts.commands().items())
+    rows = sorted(counts.commands().items()) if with_commands else []
     sections: dict[str, dict[str, object]] = {
         "Server": _server(config, shared),
         "Clients": {"maxclients": config.client.connections_max * shared.shards},
@@ -69,11 +78,9 @@ def node_information(
         "Raft": _raft(config, shared, shard),
         "Keyspace": _keyspace(shared, shared.local_groups() if groups is None else groups),
     }
-    for counter in Counter.ALL:
-        if counter.info:
-            title, _, field = counter.info.partition(".")
-            is_reset = title == "Stats" and counter.name.endswith("_TOTAL")  # by CONFIG RESETSTAT
-            sections[title][field] = counts.total(counter) if is_reset else shared.total(counter)
+    totals, since_reset = shared.totals(), counts.totals()
+    for counter, title, field, is_reset in _DECLARED:
+        sections[title][field] = (since_reset if is_reset else totals)[counter]
     return sections
 
 
@@ -165,7 +172,7 @@ def _keyspace(shared: SharedState, groups: Sequence[int]) -> dict[str, object]:
     fields: dict[str, object] = {}
     for number in range(DATABASES):
         keys = shared.of_groups(GroupCounter.KEYS_OF_DATABASE + number)
-        keys_count = sum(keys[group] for group in groups)
+        keys_count = sum([keys[group] for group in groups]) if any(keys) else 0
         if keys_count:
             expires = shared.of_groups(GroupCounter.EXPIRES_OF_DATABASE + number)
             expires_count = sum(expires[group] for group in groups)

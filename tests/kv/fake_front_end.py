@@ -439,7 +439,7 @@ class FakeFrontEnd:
         )
 
     def server_info(
-        self, groups: Sequence[int] | None = None
+        self, groups: Sequence[int] | None = None, *, with_commands: bool = False
     ) -> Mapping[str, Mapping[str, object]]:
         counted = self.groups if groups is None else groups
         keys = sum(self.keyspaces[group].key_count for group in counted)

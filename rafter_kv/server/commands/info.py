@@ -14,7 +14,7 @@ from rafter_kv.compilation import is_compiled
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES
 from rafter_kv.resp.marked_values import Verbatim
-from rafter_kv.results import wrong_arity
+from rafter_kv.results import finish, wrong_arity
 from rafter_kv.server.commands.local_command import ADMIN, ANYTIME, FAST, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
 from rafter_kv.server.commands.modules import module_info
@@ -48,11 +48,27 @@ local: Final = server_commands(group="server")
        tips=(*VARIES, *EVERY_SHARD, "response_policy:special"), categories=("dangerous",),
        differs="Sums over the node's shards: see "
                "[INFO](redis-differences.md#info).")  # fmt: skip
+def _info(connection: ClientConnection, command: list[bytes]) -> Result:
+    is_greeting = len(command) == 1 and not connection.has_sent_info
+    connection.has_sent_info = True
+    if not is_greeting:
+        return _fresh_info(connection, command)
+    greetings = connection.front_end.clients.greeting_info[connection.answers_for_shard]
+    if not (text := greetings.shared(connection.last_seconds)):
+        text = finish(_text_for(connection, command))
+        greetings.keep(text, connection.last_seconds)
+    return Verbatim(text)
+
+
 @incremental
-def _info(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+def _fresh_info(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
+    return Verbatim((yield from _text_for(connection, command)))
+
+
+def _text_for(connection: ClientConnection, command: list[bytes]) -> Incremental[bytes]:
     front_end = connection.front_end
     groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None
-    return Verbatim((yield from info_text(front_end, groups, command)))
+    return info_text(front_end, groups, command)
 
 
 def info_text(
@@ -60,8 +76,6 @@ def info_text(
 ) -> Incremental[bytes]:
     """Return the text of INFO. Keys are counted in `groups`, or with None in all of the node."""
     sections: dict[str, dict[str, object]] = _own_sections(front_end)
-    for title, fields in front_end.server_info(groups).items():
-        sections.setdefault(title, {}).update(fields)
     names = {title: title.lower().encode() for title in sections}
     known, wanted = {b"default", *_EVERYTHING, *names.values()}, set[bytes]()
     for page in pages_of(command):
@@ -70,13 +84,16 @@ def info_text(
     is_all = not wanted.isdisjoint(_EVERYTHING)
     if len(command) == 1 or b"default" in wanted:
         wanted |= {*names.values()} - _ON_REQUEST
-    lines = {title: [*fields.items()] for title, fields in sections.items()}
-    lines["Modules"] = module_info(front_end)
-    texts = [
-        f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields)
-        for title, fields in lines.items()
-        if is_all or names[title] in wanted
-    ]
+    with_commands = is_all or not wanted.isdisjoint(_ON_REQUEST)
+    for title, fields in front_end.server_info(groups, with_commands=with_commands).items():
+        sections[title].update(fields)
+    texts = []
+    for title, fields in sections.items():
+        if is_all or names[title] in wanted:
+            pairs = module_info(front_end) if title == "Modules" else fields.items()
+            texts.append(
+                f"# {title}\r\n" + "".join([f"{name}:{value}\r\n" for name, value in pairs])
+            )
     return "\r\n".join(texts).encode("utf-8", "replace")
 
 
@@ -85,7 +102,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
 
     The front end overrides the counters. Features that rafter lacks report 0.
     """
-    clients = front_end.clients
+    clients, configuration = front_end.clients, front_end.configuration()
     uptime_seconds = int(time.monotonic() - _STARTED_SECONDS)
     return {
         "Server": {
@@ -102,7 +119,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
             "server_time_usec": time.time_ns() // 1000,
             "uptime_in_seconds": uptime_seconds,
             "uptime_in_days": uptime_seconds // 86400,
-            "availability_zone": front_end.configuration().get("availability-zone", ""),
+            "availability_zone": configuration.get("availability-zone", ""),
         },
         "Clients": {
             "connected_clients": len(clients.connections),
@@ -114,7 +131,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
             "used_memory": 0,
             "total_system_memory": _system_memory_bytes(),
             "maxmemory": 0,
-            "maxmemory_policy": front_end.configuration().get("maxmemory-policy", "noeviction"),
+            "maxmemory_policy": configuration.get("maxmemory-policy", "noeviction"),
         },
         "Persistence": {**_PERSISTENCE},
         "Stats": {
@@ -144,6 +161,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
         "Cluster": {"cluster_enabled": int(front_end.limits.announced_mode == "cluster")},
         "Keyspace": {},
         "Raft": {},
+        "Search": {},
     }
 
 

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
 _COPIED: Final = (
-    "client_id", "connected_seconds", "failed_logins", "is_protected", "last_name", "last_seconds",
-    "library_name", "library_version", "name", "protocol", "readonly",
+    "client_id", "connected_seconds", "failed_logins", "has_sent_info", "is_protected",
+    "last_name", "last_seconds", "library_name", "library_version", "name", "protocol", "readonly",
 )  # fmt: skip
 
 

@@ -23,6 +23,7 @@ from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
+from rafter_kv.server.front_end.monitoring.greeting_info import GreetingInfo
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.patience import Patience
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
@@ -101,6 +102,7 @@ class ClientConnection(MemoryHolder):
         "file_number",
         "front_end",
         "groups",
+        "has_sent_info",
         "is_killed",
         "last_name",
         "last_seconds",
@@ -143,6 +145,7 @@ class ClientConnection(MemoryHolder):
         self.watched: dict[tuple[int, bytes], bytes] = {}
         """The tokens of the keys that WATCH has named, by database and key."""
         self.is_killed = False
+        self.has_sent_info = False
         self.failed_logins = 0
         self.level_deadline: PollDeadline | None = None
         """Set while it waits for a higher feature level, and once that has been in vain."""
@@ -299,6 +302,7 @@ class ClientRegistry:
         "connections",
         "connections_max",
         "connections_total",
+        "greeting_info",
         "is_cut_off",
         "is_shut_out",
         "kept_users",
@@ -333,6 +337,8 @@ class ClientRegistry:
         self.memory = ClientMemory()
         self.patience = Patience()
         self.round_trips = RoundTrips()
+        self.greeting_info = {False: GreetingInfo(), True: GreetingInfo()}
+        """By `answers_for_shard`."""
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.kept_users: Mapping[bytes, User] = {}
@@ -537,11 +543,12 @@ class FrontEnd(Groups, Protocol):
         """
 
     def server_info(
-        self, groups: Sequence[int] | None = None
+        self, groups: Sequence[int] | None = None, *, with_commands: bool = False
     ) -> Mapping[str, Mapping[str, object]]:
         """Return node-wide fields of INFO by section, such as {"Stats": {…}, "Raft": {…}}.
 
         Keys are counted in `groups`, or in all that the node has a replica of.
+        Commandstats and Latencystats are costly, and stay empty unless `with_commands`.
         They override or add to what `rafter_kv.server.commands.info` answers by itself.
         """
 

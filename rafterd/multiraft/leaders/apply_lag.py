@@ -50,9 +50,10 @@ class ApplyLag:
         before, self._backlogs = self._backlogs, {}
         for replica in active:
             if replica.node.applied < replica.node.commit:
-                self._backlogs[replica] = before.pop(replica, None) or _Backlog(
-                    replica, now_seconds
-                )
+                if replica in before:
+                    self._backlogs[replica] = before.pop(replica)
+                else:
+                    self._backlogs[replica] = _Backlog(replica, now_seconds)
         for replica in before:
             replica.words[GroupCounter.LAG_SECONDS] = 0
         self.by_group, self.sustained_seconds = {}, 0

@@ -47,7 +47,7 @@ def test_every_shard_reads_the_sums_of_all() -> None:
         assert {name: row[CALLS] for name, row in rows.items()} == {"get": 12, "client|id": 2}
         assert rows["get"][BUCKETS_AT + 3] == 12
         assert counts.errors() == {"ERR": 7, "CLUSTERDOWN": 7}
-        assert counts.total(Counter.COMMANDS_TOTAL) == 14
+        assert counts.totals()[Counter.COMMANDS_TOTAL] == 14
 
 
 def test_a_reset_covers_the_node_and_leaves_the_metrics_unchanged() -> None:
@@ -57,11 +57,11 @@ def test_a_reset_covers_the_node_and_leaves_the_metrics_unchanged() -> None:
     node.counts[1].reset()
     for counts in node.counts:
         assert (counts.commands(), counts.errors()) == ({}, {})
-        assert counts.total(Counter.COMMANDS_TOTAL) == 0
+        assert counts.totals()[Counter.COMMANDS_TOTAL] == 0
     node.call(0, b"GET", 1)
     assert {name: row[CALLS] for name, row in node.counts[1].commands().items()} == {"get": 1}
     metrics = CountReader(node.shared, since_reset=False)
-    assert metrics.total(Counter.COMMANDS_TOTAL) == 13
+    assert metrics.totals()[Counter.COMMANDS_TOTAL] == 13
     assert metrics.errors() == {"ERR": 5}
 
 
@@ -75,7 +75,7 @@ def test_a_restarted_shard_counts_from_zero_even_after_a_reset() -> None:
     node.counts[0] = ClientCounts(node.shared, 0, node.clients[0], lone_hub())
     node.call(0, b"GET", 3)
     assert node.counts[1].commands()["get"][CALLS] == 3
-    assert node.counts[1].total(Counter.COMMANDS_TOTAL) == 3
+    assert node.counts[1].totals()[Counter.COMMANDS_TOTAL] == 3
 
 
 def test_a_long_name_of_an_error_is_cut() -> None:

@@ -12,8 +12,9 @@ from rafterd.multiraft.leaders.progress_watch import ProgressWatch
 from tests.daemon.admin_kit import receive
 
 
-class FakeReplica(SimpleNamespace):
-    __hash__: Any = object.__hash__
+class FakeReplica:
+    def __init__(self, **fields: object) -> None:
+        vars(self).update(fields)
 
 
 @pytest.mark.parametrize(
@@ -36,7 +37,7 @@ def test_a_replica_reports_its_lag_and_is_slow_if_it_alone_falls_behind(
     lag_seconds: int,
 ) -> None:
     node, counters = SimpleNamespace(applied=1, commit=5), memoryview(array("q", [0] * 128))
-    replica = FakeReplica(
+    replica: Any = FakeReplica(
         group=1, node=node, is_installing=False, is_busy=is_busy, voters=(1, 2, 3), words={}
     )
     host: Any = SimpleNamespace(

@@ -4,6 +4,7 @@ import pytest
 
 from rafter_kv.compilation import is_compiled
 from rafter_kv.server.front_end.front_end import ClientLimits
+from rafter_kv.server.front_end.monitoring.greeting_info import FRESH_PER_SECOND, GreetingInfo
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.support.raw_client import RawClient, request
 
@@ -110,3 +111,25 @@ def test_lead_answers_once_the_node_leads_the_group(client: RawClient) -> None:
 def test_there_are_no_modules_and_lolwut_tells_the_version(client: RawClient) -> None:
     assert b"$6\r\nReJSON\r\n$3\r\nver\r\n:20800\r\n" in client.command(b"MODULE", b"LIST")
     assert b"Redis ver. 7.4.0, rafter ver. " in client.command(b"LOLWUT", b"VERSION", b"5")
+
+
+def test_only_a_crowd_of_greetings_shares_a_reply_and_only_briefly() -> None:
+    greetings = GreetingInfo()
+    for _ in range(FRESH_PER_SECOND):
+        assert not greetings.shared(5.0)
+        greetings.keep(b"text", 5.0)
+    assert [greetings.shared(5.09), greetings.shared(5.11)] == [b"text", b""]
+    greetings.keep(b"text", 5.99)
+    assert not greetings.shared(6.0)
+
+
+def test_only_the_first_bare_info_of_a_connection_is_a_greeting() -> None:
+    front_end, far_future = FakeFrontEnd(), 1e12
+    greetings = front_end.clients.greeting_info[False]
+    for _ in range(FRESH_PER_SECOND):
+        greetings.shared(far_future)
+    greetings.keep(b"shared", far_future)
+    with serving(front_end) as server, RawClient(server.port) as one, RawClient(server.port) as two:
+        assert one.command(b"INFO") == b"$6\r\nshared\r\n"
+        assert "Server" in sections(one.command(b"INFO"))
+        assert "Server" in sections(two.command(b"INFO", b"default"))

@@ -14,7 +14,7 @@ class FrontEndWithMemory(FakeFrontEnd):
     used, resident, limit = 600 << 20, 700 << 20, 0
 
     def server_info(
-        self, groups: Sequence[int] | None = None
+        self, groups: Sequence[int] | None = None, *, with_commands: bool = False
     ) -> Mapping[str, Mapping[str, object]]:
         memory = {
             "used_memory": self.used,

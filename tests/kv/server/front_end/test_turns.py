@@ -58,7 +58,7 @@ class Bench(Subscriber):
         front.messages.subscribe(self, CHANNEL, b"news")
         front.server_info = self.server_info  # type: ignore[method-assign]
 
-    def server_info(self, groups=None):
+    def server_info(self, groups=None, *, with_commands=False):
         self.spend()
         return {}
 
