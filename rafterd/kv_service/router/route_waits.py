@@ -5,12 +5,17 @@ from typing import Final
 
 from rafter_kv.server.front_end.monitoring.wait_survey import COMMANDS_MAX, WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
+from rafterd.kv_service.router.backlog import has_backlog
 from rafterd.kv_service.router.detours import STAY_SECONDS
 from rafterd.multiraft.routing.group_service import KEEPALIVE_MILLISECONDS
 from rafterd.multiraft.routing.outbound import Route
 
 _LONG_WORK_SECONDS: Final = 2.5 * KEEPALIVE_MILLISECONDS / 1000
 """Long work has ended if its keepalives stop for this long."""
+_FULL_BATCH_SECONDS: Final = 0.5
+"""Under load, a batch of short commands may take this long, and have keepalives too."""
+_STANDING_SECONDS: Final = 0.1
+"""A shorter wait behind full batches is ordinary batching."""
 
 
 def report_route(survey: WaitSurvey, route: Route, has_leader: bool, now_seconds: float) -> None:
@@ -37,6 +42,8 @@ def _obstacle(route: Route, has_leader: bool, now_seconds: float) -> WaitReason 
     is_unsent = len(route.outstanding) > 0 and not route.outstanding[0].has_target()
     if is_unsent or not has_leader:
         return WaitReason.NO_LEADER
-    if now_seconds < route.busy_seconds + _LONG_WORK_SECONDS:
+    is_flowing = now_seconds < route.backlog_seconds + _FULL_BATCH_SECONDS
+    if now_seconds < route.busy_seconds + _LONG_WORK_SECONDS and not is_flowing:
         return WaitReason.LONG_COMMAND
-    return None
+    is_standing = len(route.queue.commands) > 0 and route.queue.waited_seconds >= _STANDING_SECONDS
+    return WaitReason.OVERLOAD if is_standing and has_backlog(route, now_seconds) else None

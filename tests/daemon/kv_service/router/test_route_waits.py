@@ -2,6 +2,7 @@
 
 from rafter_kv.server.front_end.monitoring.wait_survey import COMMANDS_MAX, WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import RouterBench, leading, only
 
@@ -30,6 +31,18 @@ def test_long_work_is_named_instead_of_the_queue_and_the_window_that_it_fills():
     assert reason(bench, other, WaitReason.WINDOW) is WaitReason.LONG_COMMAND
     bench.now_seconds += 0.3
     assert reason(bench, other) is WaitReason.QUEUE
+
+
+def test_a_standing_queue_is_overload_until_one_command_stops_the_answers():
+    bench = leading()
+    bench.send(*["SET a 1"] * (6 * BATCH_COMMANDS_MAX))
+    first, second = bench.taken()
+    bench.reply(first.request)
+    assert reason(bench, bench.connection) is WaitReason.QUEUE
+    for expected in (WaitReason.OVERLOAD, WaitReason.LONG_COMMAND):
+        bench.now_seconds += 0.3
+        bench.piece(second.request, 0, [], is_last=False)
+        assert reason(bench, bench.connection) is expected
 
 
 def test_the_end_of_a_long_queue_gets_its_reason_without_being_visited():

@@ -32,6 +32,7 @@ def test_every_busy_reply_has_a_reason():
         replies.update(re.findall(r'"(-BUSY [^"]+)"', path.read_text(encoding="utf-8")))
     replies.remove(TOO_LARGE_TO_SHARE)  # no client gets it: the read is repeated alone
     assert [reply for reply in replies if reason_of_refusal(reply) is None] == []
+    assert [text for text in BUSY_REPLIES if f"-BUSY {text}" not in "".join(replies)] == []
 
 
 def test_an_error_of_a_script_has_no_reason():
