@@ -13,7 +13,7 @@ from rafter_kv.data.state import giving_way
 from rafterd.multiraft.snapshot.taker import rest_beside_loop
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
-"""Keeps garbage collections short, and prevents full ones, which can take seconds.
+"""Keeps garbage collections short, and leaves the oldest generation to `CycleCollector`.
 
 So objects that outlive a loop iteration, such as connections and transactions, must leave no
 reference cycles. A middle-generation collection visits 7,500 objects, which takes 3 ms with cold

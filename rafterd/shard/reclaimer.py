@@ -29,7 +29,10 @@ class Reclaimer:
         self._collector = CycleCollector()
         self._pools = FreePools(metrics.mapped_bytes)
         self._defragmenter = Defragmenter(
-            measure=self._measure, make_pass=self._defragmenting, call_later=loop.call_later
+            measure=self._measure,
+            is_frozen=self._is_frozen,
+            make_pass=self._defragmenting,
+            call_later=loop.call_later,
         )
 
     def poll(self) -> None:
@@ -44,6 +47,10 @@ class Reclaimer:
         data_bytes = counters[Counter.MEMORY_DATA_BYTES]
         other_bytes = counters[Counter.WAL_TAIL_BYTES] + counters[Counter.CLIENT_BACKLOG_BYTES]
         return data_bytes, max(0, counters[Counter.MEMORY_GROWTH_BYTES] - data_bytes - other_bytes)
+
+    def _is_frozen(self) -> bool:
+        machines = [replica.machine for replica in self._replicas.values()]
+        return any(isinstance(each, KeyValueMachine) and each.is_frozen for each in machines)
 
     def _defragmenting(self) -> Iterator[bool | None]:
         yield from moving_data(self._replicas)

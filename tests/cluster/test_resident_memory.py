@@ -113,3 +113,18 @@ def test_memory_follows_a_catch_up_by_snapshot(tmp_path: Path) -> None:
             follower.peak_bytes = follower.growth("VmHWM")
             follower.client.connection_pool.disconnect()
             follower.check()
+
+
+@pytest.mark.parametrize("shards", [1])
+def test_the_survivors_of_many_lists_do_not_keep_the_memory_of_the_others(limited: Limited) -> None:
+    messages = [b"%400d" % number for number in range(20)]
+    for _ in range(20):
+        pipeline = limited.client.pipeline(transaction=False)
+        for key in range(350):
+            pipeline.rpush(key, *messages)
+        pipeline.execute()
+    assert limited.sample() > 55 * MIB
+    limited.client.delete(*[key for key in range(350) if key % 10])
+    limited.client.config_set("maxmemory", 10 * MIB)  # so that the log's cache gives way
+    wait_for(lambda: limited.sample() < 30 * MIB, "the gaps are returned", 60)
+    assert limited.client.lrange(340, 0, -1) == 20 * messages

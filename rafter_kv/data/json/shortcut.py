@@ -14,6 +14,7 @@ from rafter_kv.data.json.scanning import DEPTH_MAX, depth_of
 SHORT_BYTES_MAX: Final = 64 << 10
 
 _decode: Final[Callable[[bytes], Any]] = msgspec.json.Decoder().decode
+_UNTRIMMED_BYTES_MAX: Final = 2000
 _encode: Final[Callable[[object], bytes]] = msgspec.json.Encoder().encode
 _SHAPES: Final = bytes.maketrans(b"-123456789{:eE+ \t\n\r\f\v", b"0000000000[,,,,,,,,,,")
 """Digits become zeros, and what may precede an integer or an exponent a comma or a bracket."""
@@ -39,9 +40,11 @@ _PROBES: Final[dict[bytes, bytes | None]] = {
 
 def _reprinted(text: bytes) -> bytes | None:
     try:
-        return _encode(_decode(text))
+        printed = _encode(_decode(text))
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return None
+    # A longer text is stored as it is, so it must not keep the spare capacity of the encoder.
+    return printed if len(printed) <= _UNTRIMMED_BYTES_MAX else bytes(memoryview(printed))
 
 
 IS_USABLE: Final = all(_reprinted(text) == expected for text, expected in _PROBES.items())

@@ -214,6 +214,11 @@ class MachineState(KeyedMachine):
         left = [keyspace.rest() for keyspace in used]
         return self.index_builder.rest(self, self.slices) or any(left)
 
+    @property
+    def is_frozen(self) -> bool:
+        """Whether a snapshot or another view keeps the old values of keys that change."""
+        return any(keyspace.is_frozen for keyspace in self._databases.used())
+
     def defragmenting(self) -> Iterator[bool]:
         """Move all data in memory, in short steps. Yields True while it has to wait."""
         for keyspace in [*self._databases.used()]:

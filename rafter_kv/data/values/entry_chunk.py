@@ -31,6 +31,8 @@ unpack_fields: Final[Callable[[bytes], list[bytes]]] = msgspec.msgpack.Decoder()
 
 _BLOCK_BYTES: Final = 3072
 """Decompressing a block takes about 10 µs. A longer record is a block of its own."""
+_TRIMMED_BYTES_MAX: Final = 8 << 20
+"""A record that fills a block is copied, since the encoder leaves half as much spare capacity."""
 _COMPRESSED_ENTRY_BYTES_MAX: Final = 160
 _COMPRESSED_VALUE_BYTES_MAX: Final = 24
 """Blocks of short entries or of short values are compressed. Others would take too long."""
@@ -216,7 +218,8 @@ class EntryChunk:
             blocks[-1] = last + record
         else:
             self.compress()
-            blocks.append(record)
+            is_trimmed = _BLOCK_BYTES // 2 < length <= _TRIMMED_BYTES_MAX
+            blocks.append(bytes(memoryview(record)) if is_trimmed else record)
             self.memory_bytes += _OBJECT_BYTES
         if length <= _BLOCK_BYTES:
             place |= length << 1

@@ -1,6 +1,7 @@
 """Defragmentation moves the data in memory, and no client or replica can tell."""
 
 import gc
+import tracemalloc
 from itertools import islice
 from random import Random
 
@@ -96,3 +97,13 @@ def test_a_key_that_is_removed_while_it_moves_stays_away(removal: bytes) -> None
     write(machine, log, 2, removal)
     assert not any(work)
     assert read(machine, 2, b"EXISTS k") == [0]
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_long_members_take_little_more_than_their_estimate(kind: str) -> None:
+    tracemalloc.start()
+    try:
+        machine, _ = filled(kind, 200, 8000)
+        assert tracemalloc.get_traced_memory()[0] < 1.2 * machine.used_bytes
+    finally:
+        tracemalloc.stop()
