@@ -77,6 +77,8 @@ class SimNode:
         self.message_faults = MessageFaults(world)
         self.shard_count = plan.shards
         self.settings = dict(plan.settings)
+        self._remains: list[object] = []
+        """What killed processes held. It is kept, so that it does not count as their garbage."""
         self.shards: dict[int, SimShard] = {}
         self.is_up = False
         self.is_kept_down = False
@@ -229,6 +231,7 @@ class SimNode:
             self._fatal(shard, error)
 
     def _fatal(self, shard: SimShard, error: BaseException) -> None:
+        self._remains.append(error)
         if self.shards.get(shard.boot.shard) is not shard:
             return
         is_of_disk = isinstance(error, OSError | StorageError)
@@ -258,6 +261,8 @@ class SimNode:
             self._start_shard(number)
 
     def _end(self, shard: SimShard) -> None:
+        loop = shard.loop
+        self._remains += [shard, *loop._ready, *loop._timers, *loop.jobs]
         self.network.process_ended(shard.loop)
         shard.loop.kill()
         shard.files.end()

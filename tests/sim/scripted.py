@@ -44,6 +44,7 @@ def scripted(
         cluster._await_start()
         world.run_until(world.now + 1.0)
         yield cluster
+        cluster.check_garbage()
         world.raise_violation()
 
 

@@ -28,6 +28,7 @@ from tests.sim.backups import RESTORED, Backup
 from tests.sim.census import Census
 from tests.sim.checks import Checks
 from tests.sim.clients import SimClient
+from tests.sim.cycles import dropped_cycles
 from tests.sim.damage import missing_redundancy
 from tests.sim.faults import KINDS, Faults
 from tests.sim.growth import Growth
@@ -214,6 +215,7 @@ class Cluster:
             self._compare_replicas()
         if migrator is not None:
             migrator.check_end()
+        self.check_garbage()
         if backup is not None and backup.is_whole:
             self._restore(backup)
         self._check_history()
@@ -691,6 +693,12 @@ class Cluster:
             other._transactors.read_like(self._transactors, DRAIN_SECONDS)
         other.clients.append(client)
         self.clients[-1].history.add_reads(other._history(), -1, backup.invoked, backup.completed)
+
+    def check_garbage(self) -> None:
+        """Check that reference counts alone have freed all that the shards have dropped."""
+        if cycles := dropped_cycles():
+            lines = [f"{count} of {names}" for names, count in cycles.most_common()]
+            self.world.violated("\n  ".join(["reference cycles were left as garbage:", *lines]))
 
     def _check_history(self) -> None:
         history = self._history()
