@@ -294,7 +294,7 @@ bench-job-queues bench-failover: programs
 bench-compare bench-library bench-job-queues bench-failover: bench-%: $(COMPLETE)
 	@$(BIN)/python -m bench $(subst -,_,$*) $(ARGS)
 
-soak: $(COMPLETE) tools programs ## Run three nodes under load for 45 minutes; the plot is in build/soak
+soak: $(COMPLETE) tools programs ## Run three nodes under load for 45 minutes, or ARGS='--minutes N'; the plot is in build/soak
 	$(BIN)/python -m tests.soak $(ARGS)
 
 # Stress the sleep and wake-up protocol of the shared-memory rings.

@@ -1,9 +1,10 @@
-"""Three default nodes, 2 ms apart, under steady load with backups, restarts and a sick disk."""
+"""Three nodes, 2 ms apart, under steady load with backups, restarts and a sick disk."""
 
 import contextlib
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -20,16 +21,21 @@ from tests.faults.proxy import Faults
 from tests.nemesis.cluster import failing_syncs
 from tests.programs.environment import PROGRAMS
 from tests.soak import load
-from tests.soak.report import growth, plot
+from tests.soak.report import aging, growth, plot
 from tests.support.waiting import wait_for
 
 INTERVALS = 180
+REST_SECONDS = 15
 DEFAULTS = {"peer": "", "storage": 'segment_bytes = "64MiB"'}
 """Undoes what other tests change."""
 
 
+def cli_command(cluster, *arguments):
+    return [sys.executable, "-m", "rafter_kv.cli", "--endpoints", cluster.endpoints, *arguments]
+
+
 def cli(cluster, *arguments):
-    command = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", cluster.endpoints, *arguments]
+    command = cli_command(cluster, *arguments)
     return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
 
 
@@ -64,6 +70,47 @@ def sick_disk(cluster):
 EVENTS = (0.05, backup), (0.17, rolling_restart), (0.4, backup), (0.55, sick_disk), (0.85, backup)
 
 
+@contextlib.contextmanager
+def archiving(cluster, folder):
+    folder.mkdir()
+    with subprocess.Popen(cli_command(cluster, "archive", folder)) as archiver:
+        try:
+            yield
+            assert archiver.poll() is None, "the archiver has ended"
+        finally:
+            archiver.terminate()
+
+
+def memory_and_start(cluster, node):
+    """Return the MiB of a resting node without its log's cache, and the seconds of a restart."""
+    wait_healthy(cluster)
+    time.sleep(REST_SECONDS)
+    size_bytes = node.metric("rafter_memory_growth_bytes") - node.metric("rafter_wal_tail_bytes")
+    node.kill()
+    began = time.monotonic()
+    node.start()
+    node.wait_ready(300)
+    return size_bytes / 2**20, time.monotonic() - began
+
+
+def compare_with_fresh(cluster):
+    """Measure a node, replace it with an empty one, and measure that once it has caught up."""
+    node = cluster[3]
+    aged = memory_and_start(cluster, node)
+    assert node.terminate() == 0
+    shutil.rmtree(node.data_directory)
+    wait_for(lambda: cli(cluster, "node", "replace", "3").returncode == 0, "it is given up", 60)
+    node.start()
+    node.wait_ready(300)
+
+    def is_replaced():
+        nodes = json.loads(cli(cluster, "-o", "json", "status").stdout)["nodes"]
+        return not any(each["replacing"] for each in nodes)
+
+    wait_for(is_replaced, "the empty node has all replicas", 300)
+    return [*aging(aged, memory_and_start(cluster, node))]
+
+
 def usage(cluster, directory):
     """Return the MiB of resident memory and of disk that the largest node uses."""
     memory, disk = dict.fromkeys(cluster, 0), dict.fromkeys(cluster, 0)
@@ -90,6 +137,7 @@ def soak(cluster, directory, sessions, seconds):
     environment = {**os.environ, "NODE_PATH": str(PROGRAMS / "node_modules")}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with (
+        archiving(cluster, directory / "archive"),
         subprocess.Popen(program, env=environment, **pipes) as jobs,
         ProcessPoolExecutor(1, get_context("spawn")) as clients,
         ThreadPoolExecutor(1) as operator,
@@ -121,10 +169,11 @@ def soak(cluster, directory, sessions, seconds):
 @click.command(help=__doc__)
 @click.option("--minutes", default=45.0, show_default=True)
 @click.option("--sessions", default=1_000_000, show_default=True)
+@click.option("--groups", default=4, show_default=True)
 @click.option("--output", default="build/soak", type=Path, help="For the plot and the logs.")
-def main(minutes, sessions, output):
+def main(minutes, sessions, groups, output):
     output.mkdir(parents=True, exist_ok=True)
-    options = {"shards": len(os.sched_getaffinity(0)), "groups": 0, "extra": DEFAULTS}
+    options = {"shards": len(os.sched_getaffinity(0)), "groups": groups, "extra": DEFAULTS}
     with (
         tempfile.TemporaryDirectory() as directory,
         cluster_behind_proxies(Path(directory), **options) as (cluster, network),
@@ -132,12 +181,14 @@ def main(minutes, sessions, output):
         for proxy in network:
             proxy.set(*[Faults(delay_seconds=0.001)] * 2)
         with connect(cluster[1].client_port, seconds=60) as client:
-            client.execute_command("RAFTER.FEED CREATE session-changes MATCH session:*")
-            for first in range(0, sessions, 1000):
-                load.write_sessions(client, range(first, min(first + 1000, sessions)))
+            load.prepare(client, sessions)
         try:
             series, account = soak(cluster, Path(directory), sessions, 60 * minutes)
+            garbage = sum(node.metric("rafter_garbage_objects_total") for node in cluster)
+            passes = sum(node.metric("rafter_defragmentations_total") for node in cluster)
+            click.echo(f"{garbage:.0f} objects in reference cycles, {passes:.0f} defragmentations")
             check = cli(cluster, "check")
+            compared = compare_with_fresh(cluster)
         finally:
             logs = "".join(node.log() for node in cluster)
             (output / "nodes.log").write_text(logs)
@@ -151,6 +202,9 @@ def main(minutes, sessions, output):
     for name, early, late, has_grown in growth(series):
         click.echo(f"{name}: {early:,.0f} in the second quarter, {late:,.0f} in the last")
         problems += [f"{name}: does not level off"] * has_grown
+    for name, aged, fresh, shows in compared:
+        click.echo(f"{name}: {aged:,.1f} for the aged node, {fresh:,.1f} for a fresh replica")
+        problems += [f"{name}: depends on the node's history"] * shows
     sys.exit("\n".join(problems) or 0)
 
 

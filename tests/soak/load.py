@@ -16,6 +16,41 @@ LIMIT = 5
 LIMITER = """local count = redis.call('INCR', KEYS[1])
 if count == 1 then redis.call('EXPIRE', KEYS[1], 60) end
 return count <= tonumber(ARGV[1])"""
+ACCOUNTS = 8
+TRANSFER = """redis.call('DECR', 'account:' .. ARGV[1])
+redis.call('INCR', 'account:' .. ARGV[2])"""
+"""Its keys are undeclared, and in several groups."""
+DOCUMENTS = 2000
+
+
+def prepare(client, sessions):
+    client.execute_command("RAFTER.FEED CREATE session-changes MATCH session:*")
+    client.execute_command("FT.CREATE documents PREFIX 1 document: SCHEMA body TEXT")
+    for first in range(0, sessions, 1000):
+        write_sessions(client, range(first, min(first + 1000, sessions)))
+
+
+def transfer(client):
+    client.eval(TRANSFER, 0, *random.sample(range(ACCOUNTS), 2))
+
+
+def search(client):
+    key, word = f"document:{random.randrange(DOCUMENTS)}", f"w{random.getrandbits(64)}"
+    client.hset(key, "body", f"common {word}")
+    assert client.execute_command("FT.SEARCH", "documents", word, "NOCONTENT") == [1, key.encode()]
+
+
+def audit(client):
+    """Check the accounts in a transaction with a keyless command, and disconnect."""
+    accounts = [f"account:{number}" for number in range(ACCOUNTS)]
+    balances, _ = client.pipeline().mget(accounts).dbsize().execute()
+    client.connection_pool.disconnect()
+    assert sum(int(each or 0) for each in balances) == 0
+
+
+def visit(client):
+    client.get("session:0")
+    client.connection_pool.disconnect()
 
 
 def write_sessions(client, numbers):
@@ -43,7 +78,10 @@ def run(ports, sessions, end_seconds):
         assert allowed[key] <= LIMIT
 
     def repeat(request, per_second, first):
-        clients = [redis.Redis(HOST, port, socket_timeout=10, retry=None) for port in ports]
+        clients = [
+            redis.Redis(HOST, port, socket_timeout=10, retry=None, protocol=2) for port in ports
+        ]
+        first %= len(clients)
         clients = itertools.cycle(clients[first:] + clients[:first])
         client = next(clients)
         while (began := time.monotonic()) < end_seconds:
@@ -56,10 +94,12 @@ def run(ports, sessions, end_seconds):
             time.sleep(max(0, began + 1 / per_second - time.monotonic()))
 
     mirror = FeedMirror([(HOST, port) for port in ports], 1, think_seconds=0.5)
-    with ThreadPoolExecutor(4) as pool:
+    requests = read, write, limit, transfer, transfer, search, audit, visit
+    rates = 50, 25, 20, 5, 5, 5, 1, 20
+    with ThreadPoolExecutor(len(requests) + 1) as pool:
         mirroring = pool.submit(asyncio.run, mirror.run())
         try:
-            [*pool.map(repeat, (read, write, limit), (50, 25, 20), range(3))]
+            [*pool.map(repeat, requests, rates, itertools.count())]
         finally:
             mirror.is_over = True
         mirroring.result()

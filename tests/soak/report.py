@@ -3,6 +3,14 @@
 from statistics import median
 
 GROWTH_MAX = {"memory, MiB": (max, 1.15), "disk, MiB": (max, 1.25), "p99, ms": (median, 1.5)}
+AGING_MAX = {"memory, MiB": (1.3, 32), "start, s": (1.5, 10)}
+"""A factor and a margin. Only an aged node has buffers for clients, and a log to replay."""
+
+
+def aging(aged, fresh):
+    """Yield each name, its value for an aged node and a fresh one, and whether age shows."""
+    for (name, (factor, margin)), old, new in zip(AGING_MAX.items(), aged, fresh, strict=True):
+        yield name, old, new, old > factor * new + margin
 
 
 def growth(series):
