@@ -156,6 +156,14 @@ groups:
         annotations:
           summary: A shard process died
           runbook: docs/guides/monitoring.md#raftershardrestarted
+      - alert: RafterSaturated
+        expr: avg_over_time(rafter_shard_saturated[5m]) > 0.5
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: A shard has more work than it can do
+          runbook: docs/guides/monitoring.md#raftersaturated
       - alert: RafterTimeouts
         expr: rate(rafter_timeouts_total[2m]) > 0
         for: 5m

@@ -156,7 +156,7 @@ class ShardMain:
             self._services.housekeep()
             if self._is_serving:
                 clocks = Clocks(time.monotonic(), self._busy_seconds(), time.thread_time())
-                self._saturation.measure(clocks, 0.0)
+                self._saturation.measure(clocks, self._services.host.router.queue_seconds())
         if not self._is_serving:
             self._serve_when_replayed()
         if self._is_draining:

@@ -150,6 +150,8 @@ def test_a_replica_move_survives_kills_of_every_participant(tmp_path: Path) -> N
             restart(cluster[node])
         cli(cluster, "node", "remove", "3")
         assert settled(cluster, 1, 2, 4)
+        wait_for(lambda: 'node="3"' not in cluster[1].http("/metrics")[1], "no metrics of node 3")
+        assert 'rafter_links_up{node="4"' in cluster[1].http("/metrics")[1]
         assert cluster[3].terminate() == 0
         with redis.Redis(port=cluster[4].client_port, socket_timeout=20) as client:
             assert all(client.strlen(f"key {number}") == 10_000 for number in range(200))

@@ -78,3 +78,11 @@ def test_memory_that_neither_data_nor_clients_explain_raises_an_alert(tmp_path: 
         for shard in (0, 1)
     }
     expect_firing(tmp_path, series, "RafterResidentMemoryHigh", ["leak"], at="35m")
+
+
+def test_saturation_raises_its_alert_despite_short_breaks(tmp_path: Path) -> None:
+    series = {
+        f'rafter_shard_saturated{{instance="{name}"}}': values
+        for name, values in (("idle", "0x20"), ("burst", "0x12 1x2"), ("full", "1x10 0 1x2 0"))
+    }
+    expect_firing(tmp_path, series, "RafterSaturated", ["full"])
