@@ -59,10 +59,13 @@ class Handicaps:
     def receive_shard_lag(self, node: int, shard: int, seconds: int) -> None:
         """Assume a lag for all groups of a peer, unless it goes on to name those that lag.
 
-        Versions up to 0.6 never do.
+        Versions up to 0.6 never do. They report a second for any backlog, however young, and no
+        more while their applied index stands still. So consecutive reports count too.
         """
         if seconds > 0:
-            self._shard_lags[node, shard] = self._now_seconds() + VALID_SECONDS, seconds
+            _, before = self._shard_lags.get((node, shard), (0.0, -1))
+            lag = max(seconds - 1, before + 1)
+            self._shard_lags[node, shard] = self._now_seconds() + VALID_SECONDS, lag
         else:
             self._shard_lags.pop((node, shard), None)
 

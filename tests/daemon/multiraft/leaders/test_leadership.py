@@ -204,6 +204,8 @@ def test_the_lag_of_a_shard_counts_for_all_its_groups_unless_it_names_them(tmp_p
             host, replica = services.host, services.engine.replicas[1]
             for items, successor in (
                 ([["delays", 1, 1000]], 2),
+                ([["delays", 1, 1000]], 3),
+                ([["delays", 1, 0]], 2),
                 ([["delays", 1, 5000]], 3),
                 ([["delays", 1, 5000], ["handicapped", 1, [[0, 5 << 32]]]], 2),
                 ([["delays", 1, 0], ["handicapped", 1, [[1, 5 << 32]]]], 3),
