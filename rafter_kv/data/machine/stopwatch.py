@@ -38,8 +38,10 @@ class Stopwatch:
             now_seconds = self._slices.now_seconds()
             ticks = ticks_of((now_seconds - self._since_seconds) / missing)
             self._since_seconds = now_seconds
-            for _ in range(missing):
+            if missing == 1:
                 self._times.append(ticks)
+            else:
+                self._times.extend([ticks] * missing)
 
     def lap(self) -> bool:
         """Time one command that has just ended, and return `Slices.is_late`."""

@@ -179,11 +179,18 @@ class Replies(Completion):
 
 def charge_each(slots: list[Any], positions: list[int], times: list[int] | None) -> None:
     """Add each execution time at its position of its slot. Call it before `deliver`."""
-    if times is not None:
-        for at in range(min(len(times), len(slots))):
-            slot, ticks = slots[at], times[at]
-            if ticks and isinstance(slot, Replies):
-                slot.times[positions[at]] += ticks
+    if times is None:
+        return
+    last: object = None
+    sums: list[int] | None = None
+    for at in range(min(len(times), len(slots))):
+        slot = slots[at]
+        if slot is not last:  # the commands of a pipeline share one check of the type
+            last, sums = slot, slot.times if isinstance(slot, Replies) else None
+        if sums is not None:
+            ticks = times[at]
+            if ticks:
+                sums[positions[at]] += ticks
 
 
 class ReplySlot(Replies):
