@@ -37,6 +37,9 @@ def test_scanning_every_primary_returns_every_key_once(two_nodes: Cluster) -> No
             expected = sorted(key.encode() for key in KEYS)
             assert sorted(client.scan_iter(count=7)) == expected
             assert sorted(client.keys(target_nodes=client.PRIMARIES)) == expected
+            client.set("{tag}", "v")
+            assert [*client.scan_iter("{tag}*")] == [b"{tag}"]
+            client.delete("{tag}")
             assert client.dbsize(target_nodes=client.PRIMARIES) == len(KEYS)
             for whole in two_nodes:
                 with connect(whole.client_port) as plain:

@@ -12,18 +12,24 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import SEARCH_LEVEL
 from rafter_core.sessions.completion import deliver
+from rafter_kv.data.algorithms.patterns import literal_prefix
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import all_ok, combined
 from rafter_kv.data.commands.keys import is_valid_flush
+from rafter_kv.data.commands.scan_options import scan_options
 from rafter_kv.data.commands.scan_walks import ALL_SLOTS
 from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
-from rafter_kv.server.front_end.discovery.topology import groups_in_doubt, own_groups
+from rafter_kv.server.front_end.discovery.topology import (
+    groups_in_doubt,
+    own_groups,
+    possibly_former_groups,
+)
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     RepeatedGather,
     Replies,
@@ -31,10 +37,13 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
 )
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import MOVED
+from rafter_kv.slots import slot_of_pattern
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
     from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+
+_TAG_SEARCH_BYTES: Final = 64 << 10
 
 
 def ask_groups(
@@ -46,7 +55,9 @@ def ask_groups(
         return _ask(front_end, spec, command, slot, position, _of_cluster(front_end, spec))
     in_doubt = groups_in_doubt(front_end.cluster_view())
     if not in_doubt or slot.connection.is_transaction:
-        return _ask(front_end, spec, command, slot, position, _of_shard(front_end, spec, slot))
+        return _ask(
+            front_end, spec, command, slot, position, _of_shard(front_end, spec, command, slot)
+        )
     election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
     for part, group in enumerate(in_doubt):
         front_end.submit(group, [b"DBSIZE"], False, election, part)
@@ -62,22 +73,44 @@ def _of_cluster(front_end: Groups, spec: CommandSpec) -> Sequence[int]:
     return front_end.groups[:1] if spec.routing is Routing.ANY_GROUP else front_end.groups
 
 
-def _of_shard(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> list[int]:
+def _of_shard(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot
+) -> list[int]:
     """Return the groups that a shard's port answers for.
 
     A client that takes this shard for the only primary asks no other, even after a leader change.
-    After a migration, all slots that the client may still expect here are covered. If it knows
-    better, it gets a key or a flush twice. Counts leave those slots out, since sums would be wrong.
+    Listings cover all slots that the client may still expect here, and so do flushes after a
+    migration. If it knows better, it gets a key or a flush twice. Counts leave those slots out,
+    since sums would be wrong.
     """
     view, table = front_end.cluster_view(), front_end.table
     source, is_flush = slot.connection, Trait.FLUSHES in spec.traits
     if (is_flush or len(view.groups) == 1) and source.listed_slots == ALL_SLOTS:
         return sorted({each.group for each in view.groups})
     groups = {*own_groups(view)}
-    if table.epoch and (is_flush or spec.routing is Routing.WALK):  # SCAN adds the slots itself
+    if spec.routing in (Routing.WALK, Routing.CURSOR):
+        former = {*table.groups} if table.epoch else possibly_former_groups(view)
+        tag_slot = _slot_of_listing(spec, command)
+        if tag_slot is not None:
+            groups |= former & {table.group_by_slot[tag_slot]}
+        elif not groups:
+            groups = former
+    # After a migration, SCAN adds the slots itself.
+    if spec.routing is Routing.WALK or (
+        is_flush if table.epoch else spec.routing is Routing.CURSOR
+    ):
         for first, last in expected_slots(source):
             groups.update(table.group_by_slot[first : last + 1])
     return sorted(groups)
+
+
+def _slot_of_listing(spec: CommandSpec, command: list[bytes]) -> int | None:
+    """Return the slot of all keys that KEYS or SCAN can match; None if they can differ."""
+    pattern = command[1]
+    if spec.routing is Routing.CURSOR:
+        options = scan_options(command)
+        pattern = b"*" if isinstance(options, str) else options.pattern
+    return slot_of_pattern(literal_prefix(pattern[:_TAG_SEARCH_BYTES]))
 
 
 class _WaitForLeaders(Replies):
@@ -116,7 +149,7 @@ class _WaitForLeaders(Replies):
         if error is not None:
             deliver((slot,), (position,), (error,))
         else:
-            groups = _of_shard(front_end, self._spec, slot)
+            groups = _of_shard(front_end, self._spec, self._command, slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
         self._hold.end()
@@ -141,7 +174,7 @@ def _ask_again(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     is_own = _is_for_shard(spec, slot)
-    groups = _of_shard(front_end, spec, slot) if is_own else _of_cluster(front_end, spec)
+    groups = _of_shard(front_end, spec, command, slot) if is_own else _of_cluster(front_end, spec)
     if groups:
         _gather(front_end, spec, command, slot, position, groups)
     else:

@@ -141,6 +141,16 @@ def own_groups(view: ClusterView) -> list[int]:
     return [] if shard is None else sorted({group.group for group in topology.served[shard]})
 
 
+def possibly_former_groups(view: ClusterView) -> set[int]:
+    """Return the groups that the local shard may once have led, also before a restart.
+
+    A group in its first term has had no other leader.
+    """
+    count = next((len(each.shard_ports) for each in view.nodes if each.node == view.node), 1)
+    changed = {each.group for each in view.groups if each.term != 1}
+    return {group for group in changed if group % count == view.shard % count}
+
+
 def groups_in_doubt(view: ClusterView) -> list[int]:
     """Return the groups without a leader, and those whose leader cannot be reached."""
     reachable = {node.node for node in view.nodes if node.is_reachable}

@@ -55,13 +55,13 @@ def test_the_shared_port_answers_for_all_groups(front_end: FakeFrontEnd) -> None
         assert client.dbsize() == 0
 
 
-def test_a_shard_that_leads_nothing_has_no_keys_and_takes_no_flush(
+def test_a_shard_that_leads_nothing_lists_what_it_may_have_led_and_takes_no_flush(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     front_end.leaders = dict.fromkeys(front_end.groups, 2)
     with redis.Redis(port=shard.port) as client:
-        assert client.scan() == (0, [])
-        assert client.keys() == []
+        assert client.keys() == client.scan()[1] == keys_of(OWN)
+        front_end.submitted.clear()
         assert client.dbsize() == 0
         with pytest.raises(redis.ReadOnlyError):
             client.flushdb()
@@ -165,3 +165,34 @@ def test_a_client_with_the_new_layout_gets_only_the_keys_of_the_shard(
     with redis.Redis(port=shard.port) as client:
         assert all(map(client.get, own))
         assert sorted(client.keys()) == sorted(client.scan_iter()) == own
+
+
+def tag_of(group: int) -> bytes:
+    owners = group_by_slot(GROUPS)
+    return next(b"{%d}" % n for n in range(99) if owners[slot_of(b"%d" % n)] == group)
+
+
+def test_listings_but_not_flushes_cover_a_used_group_whose_leader_has_moved(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    with redis.Redis(port=shard.port) as client:
+        client.get(tag_of(4))
+    front_end.leaders[4] = 2
+    with redis.Redis(port=shard.port) as client:
+        assert client.keys() == client.scan()[1] == keys_of(OWN)
+        assert client.dbsize() == len(OWN) - 1
+        assert client.flushall()
+    assert front_end.keyspaces[4].key_count == 1
+
+
+def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.leaders[4] = 2
+    for group in (3, 4):
+        front_end.keyspaces[group].put(tag_of(group), b"v")
+    with redis.Redis(port=shard.port) as client:
+        for group, keys in (3, []), (4, [tag_of(4)]):
+            pattern = tag_of(group) + b"*"
+            assert client.keys(pattern) == [*client.scan_iter(pattern, count=1)] == keys
+            assert client.pipeline().keys(pattern).execute() == [keys]

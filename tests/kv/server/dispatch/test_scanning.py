@@ -84,7 +84,7 @@ def test_a_shard_scan_continues_after_a_leader_change(
         front_end.leaders = {group: 2 if group in OWN else 1 for group in front_end.groups}
         found += [key for keys in pages(client, cursor) for key in keys]
         assert sorted(found) == keys_of(OWN)
-        assert client.scan() == (0, []), "a new walk goes by the leaders of now"
+        assert sorted(client.scan_iter()) == keys_of(OWN), "the client may not know of the change"
 
 
 def test_an_unknown_shard_scan_continues_over_all_groups(
