@@ -7,7 +7,7 @@ from typing import Final
 
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.costs import Incremental
-from rafter_kv.data.values.kernels import import_with_numpy
+from rafter_kv.data.values.kernels import ProcessorError, import_with_numpy
 from rafter_kv.results import CommandError, printable
 
 _ENGINE: Final = "rafter_kv.data.search.evaluation.steps"
@@ -27,6 +27,12 @@ class _Libraries:
         """Import them on this thread."""
         try:
             import_with_numpy(_ENGINE)
+        except ProcessorError:
+            self.failure = (
+                "-ERR this node cannot search, because numpy needs instructions that its processor "
+                "lacks, such as x86-64-v2. Give a virtual machine the CPU type of its host, or "
+                "install a numpy built for this processor, and restart the node"
+            )
         except Exception as error:  # noqa: BLE001 - the node serves all other commands
             reason = printable(repr(error).encode()[:200])
             self.failure = (

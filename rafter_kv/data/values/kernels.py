@@ -6,6 +6,9 @@ meanwhile, and for good if numpy cannot be loaded.
 
 import os
 import resource
+import signal
+import subprocess
+import sys
 import threading
 from contextlib import suppress
 from importlib import import_module
@@ -15,11 +18,35 @@ from typing import Final
 _PLAIN_BYTES_MAX: Final = 1 << 20
 """A few commands do not justify the memory of numpy."""
 _THREAD_COUNTS: Final = ("OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "VECLIB_MAXIMUM_THREADS")
+_PROBE: Final = (
+    "import resource, sys; resource.setrlimit(resource.RLIMIT_CORE, (0, 0)); "
+    "sys.path[:] = sys.argv[1:]; import numpy"
+)
+_PROBE_SECONDS: Final = 20.0
+
+
+class ProcessorError(ImportError):
+    """numpy uses instructions that this processor lacks."""
+
+
+def _is_import_fatal() -> bool:
+    """Return whether importing numpy kills a child process with SIGILL; False if none can tell."""
+    words, null = [sys.executable, "-P", "-c", _PROBE, *sys.path], subprocess.DEVNULL
+    try:
+        code = subprocess.call(words, stdin=null, stdout=null, stderr=null, timeout=_PROBE_SECONDS)
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return code == -signal.SIGILL
 
 
 def import_with_numpy(name: str) -> ModuleType:
-    """Import a module that imports numpy, and keep numpy from starting a pool of threads."""
+    """Import a module that imports numpy, and keep numpy from starting a pool of threads.
+
+    Raises ProcessorError if the import would kill this process.
+    """
     os.environ.update(dict.fromkeys(_THREAD_COUNTS, "1"))
+    if "numpy" not in sys.modules and _is_import_fatal():
+        raise ProcessorError
     return import_module(name)
 
 
