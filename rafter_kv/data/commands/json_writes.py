@@ -28,7 +28,14 @@ from rafter_kv.data.json.nodes import OBJECT, Node, root_of
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.oversize import checking_size
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
-from rafter_kv.data.json.path_syntax import Name, Path, Query, may_match_several, parse_path
+from rafter_kv.data.json.path_syntax import (
+    Name,
+    Path,
+    Query,
+    has_filter,
+    may_match_several,
+    parse_path,
+)
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.data.json.scanning import DEPTH_MAX
 from rafter_kv.data.json.shortcut import short_canonical
@@ -56,8 +63,13 @@ _PATCH_BYTES_PER_STEP: Final = 8
 command: Final = json_commands(growth=Multiplies(has_wildcards))
 
 
+def _access(arguments: Arguments) -> Access:
+    """Require read access for a filter, since the reply shows whether it has matched."""
+    return Access.READ_WRITE if any(map(has_filter, arguments[2::3])) else Access.WRITE
+
+
 @command(b"JSON.SET", -4, GROW, "8.0.0", "Sets the JSON values at a path.", PER_DOCUMENT,
-         access=Access.WRITE, differs="`FPHA` and `FORMAT` are not supported.")  # fmt: skip
+         access=_access, differs="`FPHA` and `FORMAT` are not supported.")  # fmt: skip
 def json_set(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """JSON.SET key path value [NX | XX]. The key keeps its deadline."""
     if len(arguments) == 4 and len(arguments[3]) <= _AT_ONCE_BYTES_MAX:
@@ -144,7 +156,7 @@ def _any_has_wildcards(arguments: Arguments) -> bool:
 
 
 @command(b"JSON.MSET", -4, GROW, "8.0.0", "Sets JSON values in one or more keys atomically.",
-         "O(N) where N is the size of the documents.", positions=(1, -1, 3), access=Access.WRITE,
+         "O(N) where N is the size of the documents.", positions=(1, -1, 3), access=_access,
          growth=Multiplies(_any_has_wildcards),
          differs="Each path sees the values set before it. If one cannot be set, the command "
                  "fails and sets nothing.")  # fmt: skip
@@ -173,7 +185,7 @@ def json_mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
 
 
 @command(b"JSON.MERGE", 4, GROW, "8.0.0", "Merges a patch into the JSON values at a path.",
-         PER_DOCUMENT, access=Access.WRITE)  # fmt: skip
+         PER_DOCUMENT, access=_access)  # fmt: skip
 @incremental
 def json_merge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.MERGE key path patch. Where nothing exists yet, it is like JSON.SET."""
@@ -209,9 +221,9 @@ def _merged(matches: Matches, patch: bytes, bytes_max: int) -> Incremental[bytes
 
 
 @command(b"JSON.DEL", -2, WRITE, "8.0.0", "Deletes the JSON values at a path.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
+         access=_access, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @command(b"JSON.FORGET", -2, WRITE, "8.0.0", "Deletes the JSON values at a path, like JSON.DEL.",
-         PER_DOCUMENT, access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
+         PER_DOCUMENT, access=_access, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.DEL key [path]. Deleting the root deletes the key."""
@@ -229,7 +241,7 @@ def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
 
 @command(b"JSON.CLEAR", -2, WRITE, "8.0.0",
          "Empties the arrays and objects at a path, and sets numbers to 0.", PER_DOCUMENT,
-         access=Access.WRITE, traits=Trait.REMOVES, growth=None)  # fmt: skip
+         access=_access, traits=Trait.REMOVES, growth=None)  # fmt: skip
 @incremental
 def json_clear(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.CLEAR key [path]. Returns how many values have changed."""

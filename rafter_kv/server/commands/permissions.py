@@ -89,6 +89,8 @@ def _in_pages(spec: CommandSpec, command: list[bytes]) -> Iterator[tuple[Command
         for channels in pages_of(command[1:]):
             yield spec, [*command[:2], *channels]
     elif len(positions) > STEPS_PER_SLICE:
+        if not (spec.access is None or isinstance(spec.access, Access)):
+            spec = replace(spec, access=spec.access(command))  # once, not for each page
         for page in pages_of(positions):
             yield _with_keys_at(spec, [positions[0], *page[page[0] == positions[0] :]]), command
     else:

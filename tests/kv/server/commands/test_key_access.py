@@ -1,6 +1,8 @@
 import pytest
 
-from rafter_kv.server.commands.permissions import why_forbidden
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.results import finish
+from rafter_kv.server.commands.permissions import checking, why_forbidden
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_rules import RulesError, list_text, parse_user, parse_users
 
@@ -30,3 +32,25 @@ def test_a_file_of_redis_keeps_its_meaning_when_replicated_or_sent_with_a_script
 def test_a_mistyped_rule_is_refused(rule: bytes) -> None:
     with pytest.raises(RulesError):
         parse_user(b"app", [rule], COMMANDS)
+
+
+def may(rule: bytes, text: str) -> bool:
+    user, command = parse_user(b"app", [b"+@all", rule], COMMANDS), text.encode().split()
+    forbidden = why_forbidden(user, COMMANDS[command[0]], command)
+    assert finish(checking(user, COMMANDS[command[0]], command)) == forbidden
+    return forbidden is None
+
+
+def test_a_json_filter_needs_read_access() -> None:
+    many = "MSET" + " j $ 1" * STEPS_PER_SLICE + " k % 1"
+    for form in ("SET k % 1 XX", "MERGE k % 1", "DEL k %", "FORGET k %", "CLEAR k %", many):
+        for path in ("$[?(@.pin>5)]", ".a[0,?@>5]", r"""$['\'"'][?@=='x']""", r"$['\\'][?@]"):
+            text = "JSON." + form.replace("%", path)
+            assert [may(rule, text) for rule in (b"%W~*", b"%R~*", b"~?")] == [False, False, True]
+        for path in ("$", "$..a[*]", "$['why?']", r'$["\"[?"]'):
+            assert may(b"%W~*", "JSON." + form.replace("%", path))
+
+
+def test_the_sizes_of_json_values_need_read_access() -> None:
+    assert not may(b"%W~*", "JSON.DEBUG MEMORY k $.pin")
+    assert may(b"%R~*", "JSON.DEBUG MEMORY k $.pin")
