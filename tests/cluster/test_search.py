@@ -179,6 +179,53 @@ def test_a_user_needs_access_to_all_keys_of_an_index(served: Cluster, client: re
     assert client.dbsize() == 0
 
 
+def test_a_user_changes_only_the_indexes_and_aliases_of_its_own_keys(
+    served: Cluster, client: redis.Redis
+) -> None:
+    add(client, "ab")
+    ask(client, "FT.ALIASADD", "theirs", "i")
+    client.execute_command("ACL", "SETUSER", "u", "reset", "on", ">secret", "+@all", "~own:*")
+    refused = (
+        "FT.DROPINDEX i", "FT.DROPINDEX theirs", "FT.ALTER i SCHEMA ADD z NUMERIC",
+        "FT.ALIASADD new i", "FT.ALIASUPDATE new i", "FT.ALIASUPDATE theirs own",
+        "FT.ALIASDEL theirs",
+    )  # fmt: skip
+    allowed = (
+        "FT.ALTER own SCHEMA ADD z NUMERIC", "FT.ALIASADD a own", "FT.ALIASUPDATE b own",
+        "FT.ALIASUPDATE b a", "FT.ALIASDEL a", "FT.DROPINDEX b",
+        "FT.CREATE own PREFIX 1 own: SCHEMA t TAG",
+    )  # fmt: skip
+    with redis.Redis(
+        port=served[1].client_port, username="u", password="secret", protocol=2
+    ) as user:
+        ask(user, *allowed[-1].split())
+        for line in refused:
+            assert [*in_each_context(user, *line.split())] == ["refused"] * 3, line
+        contexts = [in_each_context(user, *line.split()) for line in allowed]
+        assert [*zip(*contexts, strict=True)] == [(b"OK",) * len(allowed)] * 3
+        for is_transaction in (False, True):
+            pipeline = user.pipeline(is_transaction)
+            for line in ("SET own:1 v", "SET own:2 v", *refused, *allowed):
+                ask(pipeline, *line.split())
+            failed = [isinstance(each, Exception) for each in pipeline.execute(False)[2:]]
+            assert failed == [True] * len(refused) + [False] * len(allowed)
+        with pytest.raises(redis.ResponseError, match="Unknown Index name"):
+            ask(user, "FT.DROPINDEX", "none")
+    assert found(client, "theirs") == [*"ab"]
+
+
+def test_a_tracked_script_leaves_its_transaction_the_access_to_indexes(
+    served: Cluster, client: redis.Redis
+) -> None:
+    add(client, "a")
+    with redis.Redis(port=served[1].client_port, protocol=2) as user:
+        user.client_tracking_on()
+        pipeline = user.pipeline().eval_ro("return 1", 0)
+        ask(pipeline, "FT.ALIASADD", "other", "i")
+        ask(pipeline, "FT.SEARCH", "i", "*", "NOCONTENT")
+        assert pipeline.execute() == [1, b"OK", [1, b"i:a"]]
+
+
 def test_a_shard_port_searches_all_groups_and_its_flush_drops_the_index_in_all(
     served: Cluster, client: redis.Redis
 ) -> None:

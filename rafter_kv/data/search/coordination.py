@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
-from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_DROP, UNKNOWN_TO_INFO
+from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, Request
 from rafter_kv.data.search.parts import (
     Summary,
@@ -22,8 +22,8 @@ from rafter_kv.data.search.protocol import (
     ALONE,
     ANSWER,
     CHECK,
-    DROPINDEX,
     IN_PORTIONS,
+    INDEX_POSITIONS,
     INFO,
     LIST,
     MEASURE,
@@ -43,7 +43,6 @@ _DIFFERENT: Final = (
     "-ERR the groups have different definitions of the index, as after a recovery from quorum "
     "loss; drop it and create it again"
 )
-_UNKNOWN: Final = {INFO: UNKNOWN_TO_INFO, DROPINDEX: UNKNOWN_TO_DROP}
 
 
 class Isolation(Enum):
@@ -144,8 +143,16 @@ def _concluding(
 
 
 def checking(groups: Groups, command: Arguments, grants: bytes) -> Incremental[None]:
-    """Raise CommandError unless the grants cover the index that a command names."""
-    yield from _asking(groups, CHECK, grants, [b""] * groups.count, command)
+    """Raise CommandError unless the grants cover the indexes that a command changes.
+
+    An unknown name is left to the command.
+    """
+    for at in INDEX_POSITIONS[command[0]]:
+        request = [REQUEST, CHECK, grants, b"", command[0], command[at]]
+        results = yield from groups.asking([request.copy() for _ in range(groups.count)])
+        for result in results:
+            if isinstance(result, str) and not result.endswith(NO_SUCH_INDEX):
+                raise CommandError(result)
 
 
 def _asking(
@@ -191,7 +198,8 @@ def _answers(
     errors = [result for result in results if isinstance(result, str)]
     if errors:
         line = next((each for each in errors if each != OUTDATED), OUTDATED)
-        raise CommandError(_UNKNOWN.get(command[0], line) if line.endswith(NO_SUCH_INDEX) else line)
+        is_unknown = command[0] == INFO and line.endswith(NO_SUCH_INDEX)
+        raise CommandError(UNKNOWN_TO_INFO if is_unknown else line)
     answers: list[Any] = []
     for result in results:
         answers.append((yield from whole(result)))  # noqa: PERF401 - it yields

@@ -23,7 +23,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.effects import MESSAGES
-from rafter_kv.data.search.protocol import deletes_documents
+from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.results import Result, wrong_arity
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import (
@@ -371,7 +371,7 @@ def _scatter(
     if spec.routing is Routing.SEARCH:
         submit_search(connection, command, slot, position)
         return 0
-    if connection.user.is_restricted and deletes_documents(command):
+    if connection.user.is_restricted and command[0] in INDEX_POSITIONS:
         connection.execute_alone(slot, position, command)
         return 0
     is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1

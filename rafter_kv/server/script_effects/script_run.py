@@ -29,7 +29,7 @@ from rafter_kv.data.lua_runtime.runtime import (
 from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
-from rafter_kv.data.search.protocol import deletes_documents
+from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT, limit_at
 from rafter_kv.results import (
@@ -213,7 +213,7 @@ class ScriptData:
     ) -> Result:
         """Do as `call` for an FT command that writes, within the user's permissions for keys."""
         groups = self.locked_groups(database)
-        refusal = groups.refusal(fiber, command, user) if deletes_documents(command) else None
+        refusal = groups.refusal(fiber, command, user) if command[0] in INDEX_POSITIONS else None
         return refusal or self.call(database, spec, command)
 
     def publish(self, command: list[bytes]) -> None:

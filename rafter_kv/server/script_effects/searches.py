@@ -20,6 +20,7 @@ from rafter_kv.data.lua_runtime.stopped import ScriptStopped
 from rafter_kv.data.search.coordination import Groups, checking, releasing, searching
 from rafter_kv.data.search.portions import HOLD_SECONDS, PORTION_SECONDS
 from rafter_kv.data.search.protocol import (
+    INDEX_POSITIONS,
     INTERRUPTED,
     OBSTRUCTING,
     OUTDATED,
@@ -32,7 +33,7 @@ from rafter_kv.data.search.results.replies import BOTH
 from rafter_kv.results import Arguments, CommandError, Result
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_rules import parse_user
-from rafter_kv.server.front_end.acl.user import READ, WRITE, User
+from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.slot_table import MOVED
 
@@ -53,10 +54,15 @@ def unpack_user(packed: bytes) -> User:
 
 
 def grants_of(user: User | None, command: Arguments) -> bytes:
-    """Return which keys a user may search or, for FT.DROPINDEX, delete. None may do anything."""
+    """Return the keys whose indexes a user may give a command. None may do anything.
+
+    Searching needs read access, deleting documents write access, and other changes either.
+    """
     if user is None or not user.is_restricted:
         return b""
-    access = WRITE if deletes_documents(command) else READ
+    access = READ
+    if command[0] in INDEX_POSITIONS:
+        access = WRITE if deletes_documents(command) else READ_WRITE
     names = (command[0], b"%b %b" % (command[0], b"".join(command[1:2]).lower()))
     return pack_grants(
         [*each.patterns, *[pattern for pattern, given in each.limited_patterns if given & access]]
@@ -84,7 +90,7 @@ class LockedGroups(Groups):
         return max([ms for ms, _ in pairs], default=0) / 1000, any(taking for _, taking in pairs)
 
     def refusal(self, fiber: Fiber, command: Arguments, user: User | None) -> str | None:
-        """Return the error for an FT.DROPINDEX DD, unless the user may delete the documents."""
+        """Return the error for a change of an index, unless the user has access to its keys."""
         try:
             if grants := grants_of(user, command):
                 fiber.finish(checking(self, command, grants))

@@ -13,7 +13,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.legacy.interface import runs_in_log
 from rafter_kv.data.machine.steps import ONLY_KEY, TRANSACTION
 from rafter_kv.data.script_requests import RUN, is_logged
-from rafter_kv.data.search.protocol import deletes_documents
+from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import Arguments
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, SPLIT_BY_KEYS
@@ -50,7 +50,7 @@ class Plan:
     """How to execute one transaction under one slot table."""
 
     __slots__ = (
-        "drops_documents",
+        "changes_index",
         "group",
         "has_scripts",
         "is_divided",
@@ -72,7 +72,7 @@ class Plan:
         self.is_large = False
         """Whether it, or one of its commands, has to be divided incrementally."""
         self.is_interactive = False
-        self.drops_documents = False
+        self.changes_index = False
 
     @property
     def is_plain(self) -> bool:
@@ -119,7 +119,7 @@ def _completed(found: Plan, transaction: Transaction, table: SlotTable, level: i
     if len(transaction.steps) > STEPS_AT_ONCE_MAX and not found.has_scripts:
         found.is_large = found.is_divided = True
     is_interactive = found.is_interactive or transaction.is_interactive
-    if found.drops_documents and transaction.user:  # whose permissions depend on the index
+    if found.changes_index and transaction.user:  # whose permissions depend on the index
         is_interactive = True
     if is_interactive or (found.has_scripts and (found.group == _SEVERAL or found.is_divided)):
         found.method = Method.INTERACTIVE_COMMIT
@@ -139,7 +139,7 @@ def _add_command(found: Plan, command: list[bytes], table: SlotTable, level: int
     is_large = needs_slices(spec, command)
     found.is_large = found.is_large or is_large
     found.is_divided = found.is_divided or is_large or spec.is_keyless
-    found.drops_documents = found.drops_documents or deletes_documents(command)
+    found.changes_index = found.changes_index or name in INDEX_POSITIONS
     if name in _OF_ONE_REPLICA:
         return False
     if len(table.groups) == 1:

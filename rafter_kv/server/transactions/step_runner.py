@@ -13,7 +13,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.data.machine.steps import TRANSACTION
-from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, RUN
+from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, REPORTS_CALLS, REPORTS_READS, RUN
 from rafter_kv.data.search.protocol import OBSTRUCTING
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
@@ -118,7 +118,8 @@ class StepRunner:
         elif _lack_memory(data, [step]):
             take(OUT_OF_MEMORY)
         elif spec.group == "search":
-            user = unpack_user(transaction.user) if transaction.user else None
+            rules = transaction.user.removeprefix(REPORTS_CALLS).removeprefix(REPORTS_READS)
+            user = unpack_user(rules) if rules else None
             if spec.routing is Routing.SEARCH:
                 search = LockedSearch(data.locked_groups(step.database), command, user)
                 take(self._search(data, search, transaction, at))
