@@ -43,6 +43,12 @@ def wait_healthy(cluster):
     wait_for(lambda: cli(cluster, "health").returncode == 0, "the cluster is healthy", 300)
 
 
+def complete_check(cluster):
+    """Return the result of a check, unless a change of leader has interrupted it."""
+    done = cli(cluster, "check")
+    return None if "not every replica was checked" in done.stderr else done
+
+
 def backup(cluster):
     with tempfile.TemporaryDirectory() as directory:
         done = cli(cluster, "backup", f"{directory}/backup")
@@ -187,7 +193,7 @@ def main(minutes, sessions, groups, output):
             garbage = sum(node.metric("rafter_garbage_objects_total") for node in cluster)
             passes = sum(node.metric("rafter_defragmentations_total") for node in cluster)
             click.echo(f"{garbage:.0f} objects in reference cycles, {passes:.0f} defragmentations")
-            check = cli(cluster, "check")
+            check = wait_for(lambda: complete_check(cluster), "all replicas are checked", 600)
             compared = compare_with_fresh(cluster)
         finally:
             logs = "".join(node.log() for node in cluster)

@@ -83,15 +83,17 @@ def run(ports, sessions, end_seconds):
         ]
         first %= len(clients)
         clients = itertools.cycle(clients[first:] + clients[:first])
-        client = next(clients)
+        client, has_succeeded = next(clients), False
         while (began := time.monotonic()) < end_seconds:
             try:
                 request(client)
+                has_succeeded = True
             except redis.RedisError as error:
                 errors[type(error).__name__] += 1
                 client = next(clients)
             latencies.append((began, time.monotonic() - began))
             time.sleep(max(0, began + 1 / per_second - time.monotonic()))
+        assert has_succeeded, f"{request.__name__} always fails"
 
     mirror = FeedMirror([(HOST, port) for port in ports], 1, think_seconds=0.5)
     requests = read, write, limit, transfer, transfer, search, audit, visit
