@@ -175,6 +175,8 @@ class Counter(engine.Counter):
     """In shard 0: the free space in the data directory, at least 1; 0 if it is unknown."""
     EVICTS = counter()
     """1 if the node has `maxmemory` and an eviction policy."""
+    EVICTS_ANY_KEY = counter()
+    """1 if the policy also evicts keys without a TTL."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

@@ -170,7 +170,7 @@ def _repaired(spread: Spread, group: int, wanted: int) -> list[int] | None:
     while len(kept) > wanted:
         kept.remove(_surplus(spread, kept))
     while len(kept) < wanted:
-        if (node := _addition(spread, group, kept)) is None:
+        if (node := _addition(spread, group, kept, is_repair=True)) is None:
             return None
         kept.append(node)
     return kept
@@ -186,7 +186,9 @@ def _surplus(spread: Spread, nodes: Sequence[int]) -> int:
     return min(nodes, key=cost)
 
 
-def _addition(spread: Spread, group: int, nodes: Sequence[int]) -> int | None:
+def _addition(
+    spread: Spread, group: int, nodes: Sequence[int], is_repair: bool = False
+) -> int | None:
     """Return the node to add, or None if none in the emptiest zones has room.
 
     It is the idlest of those with ample memory, or else the least full.
@@ -200,7 +202,9 @@ def _addition(spread: Spread, group: int, nodes: Sequence[int]) -> int | None:
         fill = 0 if room.is_ample(node, size_bytes) else room.fill(node, size_bytes)
         return others[node], fill, spread.counts[node], spread.shard_excess(group, node), node
 
-    fitting = (node for node in others if others[node][0] == least and room.fits(group, node))
+    fitting = (
+        node for node in others if others[node][0] == least and room.fits(group, node, is_repair)
+    )
     return min(fitting, key=cost, default=None)
 
 

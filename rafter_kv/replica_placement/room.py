@@ -34,6 +34,8 @@ class Space(NamedTuple):
     disk_free_bytes: int = 0
     evicts: int = 0
     """1 if the node evicts keys at its limit, instead of refusing writes."""
+    is_cache: int = 0
+    """1 if it also may evict nearly all its keys, and so can make room for a replica."""
 
 
 class Room:
@@ -119,16 +121,17 @@ class Room:
         """Return how much more data may be moved to a node."""
         if node not in self.spaces:
             return 0
-        data_bytes, limit_bytes, disk_bytes, _ = self.spaces[node]
+        data_bytes, limit_bytes, disk_bytes, _, _ = self.spaces[node]
         on_disk = data_bytes + (disk_bytes or math.inf) / SNAPSHOTS
         return max(0, min(fill_max * (limit_bytes or math.inf), on_disk) - self._taken[node])
 
-    def fits(self, group: int, node: int) -> bool:
+    def fits(self, group: int, node: int, is_repair: bool = False) -> bool:
         """Return whether a node may get a replica of a group.
 
         If all nodes of the group are above FILL_MAX, as in a cache, the whole limit may be used.
         Otherwise none of them could be replaced by an equal one. So may a `requested` group, for
-        which a cache even evicts keys.
+        which a cache even evicts keys. It does so for a repair too, unless the group alone exceeds
+        its limit.
         """
         size_bytes, holders = self.sizes.get(group, 0), self.holders(group)
         if node in holders or size_bytes <= self.spare_bytes(node):
@@ -138,6 +141,8 @@ class Room:
         fill_max = 1.0 if least > FILL_MAX else FILL_MAX
         if group in self.requested:
             fill_max = math.inf if self.spaces.get(node, Space()).evicts else 1.0
+        if is_repair and size_bytes <= self.limit_bytes(node) and self.spaces[node].is_cache:
+            fill_max = math.inf
         if size_bytes <= self.spare_bytes(node, fill_max):
             return True
         self.has_refused = True

@@ -122,7 +122,8 @@ class Planner:
             return None
         room = room.copy()
         room.requested = self._planned_room.requested
-        if not all(room.fits(move.group, node) for node in move.nodes):
+        is_repair = sum(node in basis.zones for node in move.before) < basis.replication
+        if not all(room.fits(move.group, node, is_repair) for node in move.nodes):
             self._plan = None
             return None
         return PlaceGroup(move.group, move.nodes)

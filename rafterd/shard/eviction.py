@@ -89,13 +89,14 @@ class Evictor:
         self._counters = counters
         self._pressed: dict[int, _Pressed] = {}
         self.rules = UsageRules(seed)
-        self.is_on = False
+        self.is_on = self.takes_any_key = False
 
     def poll(self, settings: Mapping[str, str], feature_level: int, now_seconds: float) -> None:
         """Apply the settings, by their names in Redis, to all replicas. Call it every 100 ms."""
         rules, engine, was_on = self.rules, self._host.engine, self.is_on
         policy = settings["maxmemory-policy"]
         self.is_on = policy != NO_EVICTION and feature_level >= EVICTION_LEVEL
+        self.takes_any_key = policy.startswith("allkeys")
         rules.configure(policy, *[int(settings[name]) for name in _TUNING])
         rules.set_time(int(now_seconds * 1000))
         for replica in engine.active if was_on == self.is_on else engine.replicas.values():

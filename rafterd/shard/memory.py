@@ -200,6 +200,7 @@ class ShardMemory:
             self._bytes_max or counters[Counter.MEMORY_SAFE_BYTES]
         )
         counters[Counter.EVICTS] = bool(self._bytes_max and self.evictor.is_on)
+        counters[Counter.EVICTS_ANY_KEY] = self.evictor.takes_any_key
         if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
             counters[Counter.WAL_TAIL_BYTES] = self.shrink_tails(cache_bytes)
         # The rest of the tails is still being written, so it belongs to the requests of clients.

@@ -56,7 +56,9 @@ class PlannedCluster:
     def __init__(self, machines: list[Machine], seed: int = 0) -> None:
         self.machines = dict(enumerate(machines, 1))
         self.up = {*self.machines}
-        self.slot_bytes = 0
+        self.slot_bytes = self.moves = 0
+        self.is_cache = False
+        """Whether the data grows or shrinks until the fullest node is at 95%."""
         self.seconds = self.busy_seconds = 0.0
         self._random = Random(seed)
         self._copies = {1: {1, 2, 3}}
@@ -115,6 +117,9 @@ class PlannedCluster:
     def step(self) -> bool:
         """Let a second pass, and return whether anything is moving."""
         self.seconds += 1
+        if self.is_cache and not (self._is_copying or self._migrating):
+            self.slot_bytes = 1
+            self.slot_bytes = int(0.95 / max(self.fills().values()))
         before = self.state
         for _ in range(4):
             if command := self._resharder.next_change(self.state) or self._next_move():
@@ -170,7 +175,9 @@ class PlannedCluster:
         nodes = self._nodes(target)
         is_drain = source == target and bool({*before}.difference(serving_nodes(self.state), nodes))
         is_requested = is_drain or (source != target and self.state.sharding.goal is not None)
-        for node, fill in self.fills().items():
+        self.moves += source != target or {*nodes} != {*before}
+        may_evict = self.is_cache and source == target and not {*before} <= self.zones.keys()
+        for node, fill in () if may_evict else self.fills().items():
             fill_max = 1 if is_requested or node in before else FILL_MAX
             assert fill <= max(was_full[node], fill_max), (command, node)
         reachable = self.zone_count([*self.zones])
@@ -213,7 +220,12 @@ class PlannedCluster:
         used = Counter[int]()
         for group, nodes in holders.items():
             used.update(dict.fromkeys(nodes, self.size(group)))
-        spaces = {node: Space(used[node], self.machines[node].limit_bytes) for node in self.up}
+        spaces = {
+            node: Space(
+                used[node], self.machines[node].limit_bytes, 0, self.is_cache, self.is_cache
+            )
+            for node in self.up
+        }
         return Usage(spaces, {group: self.size(group) for group in holders}, holders)
 
     def _gather(self, finish: Callable[[Usage], Work]) -> None:

@@ -164,3 +164,19 @@ def test_three_unequal_nodes_fill_up_without_a_split() -> None:
     cluster.load(0.97 * GIB)
     cluster.settle()
     assert len(cluster.state.groups) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(scaled(3, 12)))
+def test_a_full_cache_replaces_each_lost_replica_with_few_moves(seed: int) -> None:
+    random, count = Random(seed), 5 + seed
+    cluster = PlannedCluster([Machine("")] * count, seed)
+    cluster.do(SetReplication(3), SpreadSlots(count * random.randint(1, 3)))
+    cluster.settle()
+    cluster.is_cache = True
+    for node in random.sample(sorted(cluster.up), 2):
+        cluster.moves, lost = 0, sum(node in each for each in cluster.members().values())
+        cluster.up.remove(node)
+        cluster.settle()
+        assert all(len(cluster.up & {*nodes}) == 3 for nodes in cluster.members().values())
+        assert lost <= cluster.moves <= 2 * lost

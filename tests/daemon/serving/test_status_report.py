@@ -70,7 +70,7 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     shared.set_group(1, GroupCounter.STATE, GroupState.STARTING)
     version, shards, groups, *_ = local_report(shared)
     assert isinstance(version, str)
-    assert shards == [[0, ShardState.DRAINING, 3, *[0] * 18]]
+    assert shards == [[0, ShardState.DRAINING, 3, *[0] * 19]]
     assert groups == [
         [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 12],
         [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 12],
@@ -241,3 +241,18 @@ def test_a_zone_is_critical_until_the_voters_and_the_replicas_have_left_it(
     assert critical((1, 2, 3, 4), is_moved=True) == [b"a"]
     assert critical((1, 3, 4), is_moved=False) == [b"a"]
     assert critical((1, 3, 4), is_moved=True) == []
+
+
+@pytest.mark.parametrize(
+    ("evicts", "any_key", "expires", "is_cache"),
+    [(1, 1, 0, 1), (1, 0, 999, 1), (1, 0, 500, 0), (0, 1, 1000, 0)],
+)
+def test_a_node_is_a_cache_if_it_may_evict_nearly_all_keys(
+    config: Config, shared: SharedState, evicts: int, any_key: int, expires: int, is_cache: int
+) -> None:
+    shared.set_counter(0, Counter.EVICTS, evicts)
+    shared.set_counter(0, Counter.EVICTS_ANY_KEY, any_key)
+    shared.set_group(1, GroupCounter.KEYS, 1000)
+    shared.set_group(1, GroupCounter.EXPIRES, expires)
+    reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
+    assert [row[b"is_cache"] for row in reply[b"nodes"]] == [is_cache, 0, 0]

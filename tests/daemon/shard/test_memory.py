@@ -49,6 +49,7 @@ class Bench:
             evictor=cast("Evictor", self),
         )
         self.is_on = False
+        self.takes_any_key = False
         self.evicting: set[int] = set()
         self.demands: list[tuple[int, ...]] = []
 

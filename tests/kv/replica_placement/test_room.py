@@ -62,9 +62,18 @@ def test_a_small_node_gives_up_its_equal_share_and_does_not_get_it_back() -> Non
 
 
 @pytest.mark.parametrize(("evicts", "serving", "count"), [(1, [2], 1), (1, [1, 2], 0), (0, [2], 0)])
-def test_a_full_cache_evicts_for_a_drain_but_not_for_a_repair(
+def test_a_node_with_lasting_keys_evicts_for_a_drain_but_not_for_a_repair(
     evicts: int, serving: list[int], count: int
 ) -> None:
     room = room_with(dict.fromkeys((1, 2), Space(95, 100, 0, evicts)), (95, [1]), (95, [2]))
     sum(permit_requests(room, {2: ""}, 1, serving))
+    assert len([*all_moves({**room.members}, {2: ""}, 1, room=room)]) == count
+
+
+@pytest.mark.parametrize(("size", "disk", "count"), [(95, 0, 1), (101, 0, 0), (95, 50, 0)])
+def test_a_cache_evicts_for_a_lost_replica_that_it_can_hold(
+    size: int, disk: int, count: int
+) -> None:
+    room = room_with({2: Space(95, 100, disk, 1, 1)}, (size, [1]), (95, [2]))
+    assert not room.fits(1, 2)
     assert len([*all_moves({**room.members}, {2: ""}, 1, room=room)]) == count
