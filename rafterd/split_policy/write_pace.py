@@ -1,7 +1,7 @@
 """Slows down writes that would fill a node before a migration can relieve it.
 
 The leader of the system group chooses the length of a pause. Every shard then alternates between
-such a pause, as in CLIENT PAUSE WRITE, and OPEN_SECONDS of normal service.
+such a pause of the writes that can add data, and OPEN_SECONDS of normal service.
 """
 
 from __future__ import annotations
@@ -62,6 +62,8 @@ class PaceControl:
     def follow(self, room: Room, target: int, is_relieving: bool) -> None:
         """Adjust the pauses. `target` is the group that slots are migrating to, or 0."""
         last, sample = self._last, _Sample(room, target, self._now_seconds())
+        if target and room is last.room:  # its size now includes the reservation for the slots
+            self._last = last._replace(target=target)
         is_active = is_relieving or bool(target)
         if room is not last.room and sample.seconds >= last.seconds + _SAMPLE_SECONDS_MIN:
             self._earlier, self._last = last, sample
@@ -124,7 +126,9 @@ class WritePauses:
         self._is_running = bool(self._pause_seconds) and self._now_seconds() < self._until_seconds
         if self._is_running:
             if not self._pause.is_on:  # an operator's pause must not become longer
-                self._pause.begin(monotonic() + self._pause_seconds, holds_all=False)
+                self._pause.begin(
+                    monotonic() + self._pause_seconds, holds_all=False, is_for_growth=True
+                )
             self._pause.wait(self._open)
 
     def _open(self) -> None:

@@ -179,7 +179,12 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
     """Remove and return the first command that has to wait for the end of a pause, and the rest."""
     for position, command in enumerate(commands):
         route = valid_route(command)
-        if route is not None and (
+        if route is None:
+            continue
+        runs_others = route.spec.group == "scripting" or route.name == b"EXEC"
+        if pause.is_for_growth and not (runs_others or "denyoom" in route.spec.flags):
+            continue
+        if (
             pause.holds_all
             or route.is_write
             or "write" in route.spec.flags

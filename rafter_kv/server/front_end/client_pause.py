@@ -19,12 +19,13 @@ _RELEASED_AT_ONCE: Final = 64
 class ClientPause:
     """Holds each connection at its first paused command until the pause ends.
 
-    With `holds_all` every command has to wait, otherwise those that write.
+    With `holds_all` every command has to wait, otherwise those that write. If it
+    `is_for_growth`, only those writes wait that can add data.
     """
 
     __slots__ = (
         "_connections", "_held", "_is_scheduled", "_released", "_timer", "_until_seconds",
-        "holds_all",
+        "holds_all", "is_for_growth",
     )  # fmt: skip
 
     def __init__(self, connections: Mapping[int, CommandSource]) -> None:
@@ -36,6 +37,7 @@ class ClientPause:
         self._until_seconds = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self.holds_all = False
+        self.is_for_growth = False
 
     @property
     def is_on(self) -> bool:
@@ -47,14 +49,16 @@ class ClientPause:
         """Whether connections still wait for their turn after a pause."""
         return bool(self._released)
 
-    def begin(self, until_seconds: float, *, holds_all: bool) -> None:
+    def begin(self, until_seconds: float, *, holds_all: bool, is_for_growth: bool = False) -> None:
         """Pause until a time of `time.monotonic`. A pause never shortens or weakens another."""
         if self._timer is not None:
             self._timer.cancel()
             until_seconds = max(until_seconds, self._until_seconds)
             holds_all |= self.holds_all
+            is_for_growth &= self.is_for_growth
         self._until_seconds = until_seconds
         self.holds_all = holds_all
+        self.is_for_growth = is_for_growth
         seconds = until_seconds - monotonic()
         self._timer = _loop().call_later(max(0.0, seconds), self.end)
         for connection in self._connections.values():

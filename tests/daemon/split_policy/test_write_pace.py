@@ -68,3 +68,15 @@ def test_pauses_end_when_the_leader_falls_silent() -> None:
         if due:
             due.pop()()
     assert pause.begin.call_count == 1 + LEASE_SECONDS
+
+
+def test_the_reservation_for_a_merge_is_not_growth() -> None:
+    sent: list[PaceWrites] = []
+    control = PaceControl(sent.append, iter([1.0, 2.0, 2.1]).__next__)
+    for _ in range(2):
+        room = Room({1: Space(LIMIT_BYTES // 4, LIMIT_BYTES)})
+        room.add(1, LIMIT_BYTES // 4, [1])
+        control.follow(room, 0, False)
+    room.expect_slots(1, LIMIT_BYTES // 4)
+    control.follow(room, 1, False)
+    assert sent == []

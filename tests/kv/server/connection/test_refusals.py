@@ -1,5 +1,8 @@
 """What a connection makes of refusals is in test_connection.py."""
 
+import asyncio
+from time import monotonic
+
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server.connection.refusals import answer_unroutable, refuse_long_keys, take_paused
@@ -48,3 +51,16 @@ def test_a_pause_never_separates_commands_from_their_multi() -> None:
     commands = first + transaction
     assert take_paused(commands, ClientPause({})) == transaction
     assert commands == first
+
+
+def test_a_pause_for_growth_holds_only_what_can_add_data_until_an_operator_pauses() -> None:
+    growing, others = [b"SET k v", b"EVAL s 0", b"EXEC"], [b"DEL k", b"LPOP k", b"PUBLISH c m"]
+
+    async def check() -> None:
+        pause = ClientPause({})
+        for is_for_growth, held in (True, growing), (False, growing + others):
+            pause.begin(monotonic() + 60, holds_all=False, is_for_growth=is_for_growth)
+            assert [each for each in growing + others if take_paused([each.split()], pause)] == held
+        pause.end()
+
+    asyncio.run(check())
