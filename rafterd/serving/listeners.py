@@ -8,7 +8,7 @@ import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, cast
+from typing import cast
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.server.connection.connection import RespConnection
@@ -20,6 +20,7 @@ from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
+from rafterd.serving.accept_queue import AcceptQueue
 from rafterd.serving.connection_mover import ConnectionMover
 from rafterd.serving.front import ClientFront
 
@@ -30,9 +31,6 @@ CLIENT_HANDSHAKE_SECONDS = 10.0
 KEEPALIVE_PROBES = 3
 
 Connect = Callable[[], asyncio.Protocol]
-
-ACCEPTS_MAX: Final = 64
-"""Further connections that one socket accepts in an iteration."""
 
 
 class ClientListeners:
@@ -53,7 +51,7 @@ class ClientListeners:
         self._connect_sentinel = connect_sentinel
         self._socket_path: Path | None = None
         self._counters = boot.shared.counter_words(boot.shard)
-        self._servers: list[tuple[asyncio.Server, Backlog]] = []
+        self._servers: list[tuple[asyncio.Server, AcceptQueue]] = []
         self._log = PeerLog(logger)
         self._tls_reads = 0
         self._handshakes = TlsHandshakes()
@@ -87,7 +85,7 @@ class ClientListeners:
         if boot.shard == 0 and client.sentinel_port:
             await self._listen(lambda: self._secure(self._connect_sentinel()), client.sentinel_port)
         if boot.shard == 0 and client.unixsocket:
-            backlog = Backlog(self._loop, functools.partial(self._accept, False))
+            backlog = self._accept_queue(functools.partial(self._accept, False))
             server = await self._loop.create_unix_server(
                 backlog, client.unixsocket, backlog=CLIENT_BACKLOG
             )
@@ -97,7 +95,7 @@ class ClientListeners:
             self._socket_path.chmod(int(client.unixsocketperm, 8))
 
     async def _listen(self, connect: Connect, port: int, *, is_shared: bool = False) -> None:
-        client, backlog = self._boot.config.client, Backlog(self._loop, connect)
+        client, backlog = self._boot.config.client, self._accept_queue(connect)
         server = await self._loop.create_server(
             backlog,
             client.host,
@@ -113,6 +111,15 @@ class ClientListeners:
             for listener in server.sockets:
                 _keep_alive(listener, client.keepalive_seconds)
         await server.start_serving()
+
+    def _accept_queue(self, connect: Connect) -> AcceptQueue:
+        clients, now_seconds = self._front.clients, self._environment.elapsed_seconds
+        return AcceptQueue(
+            self._loop,
+            connect,
+            lambda: clients.round_trips.is_overloaded(now_seconds()),
+            lambda: clients.connections_max - len(clients.connections),
+        )
 
     def close(self) -> None:
         """Stop accepting connections; open connections stay. Calling it again does nothing."""
@@ -190,48 +197,3 @@ def _keep_alive(listener: socket.socket, seconds: int) -> None:
     interval = max(1, seconds // KEEPALIVE_PROBES)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, interval)
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
-
-
-class Backlog:
-    """The protocol factory of one server. `connect` returns the protocol of a connection.
-
-    uvloop accepts one in each iteration. Those of a saturated shard take tens of milliseconds, so
-    many clients that connect at once would wait for longer than their timeouts.
-    """
-
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, connect: Callable[[], asyncio.Protocol]
-    ) -> None:
-        self._loop = loop
-        self._connect = connect
-        self._listeners: list[socket.socket] = []
-        self._starting: set[asyncio.Task[object]] = set()
-
-    def watch(self, server: asyncio.Server) -> None:
-        """Accept from the sockets of the server until `close`."""
-        self._listeners = [each.dup() for each in server.sockets]
-
-    def close(self) -> None:
-        """Close the copies of the server's sockets."""
-        while self._listeners:
-            self._listeners.pop().close()
-
-    def __call__(self) -> asyncio.Protocol:
-        """Return the protocol of a connection, and accept those that wait behind it."""
-        for listener in self._listeners:
-            for _ in range(ACCEPTS_MAX):
-                try:
-                    stream, _ = listener.accept()
-                except OSError:  # none waits, or the loop's own attempt will report the error
-                    break
-                starting = self._loop.connect_accepted_socket(self._connect, stream)
-                task = self._loop.create_task(starting)
-                self._starting.add(task)
-                task.add_done_callback(self._started)
-        return self._connect()
-
-    def _started(self, task: asyncio.Task[object]) -> None:
-        self._starting.discard(task)
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
-            logger.warning(LogEvent("cannot accept client connection", error=error))

@@ -28,6 +28,8 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
 
 COMMAND_BYTES: Final = 256
 """The memory of a parsed command and its place in a slot, besides its bytes."""
+_LOADING_SLOTS: Final = 8
+"""A client with so many slots does not wait for its replies, like a long pipeline."""
 
 
 class ReplyQueue:
@@ -133,6 +135,8 @@ class ReplyQueue:
         slot.database = connection.database
         if not self.commands:
             self.window.begin_pipeline()
+        elif len(self.slots) >= _LOADING_SLOTS:
+            connection.is_loading = True
         self.slots.append(slot)
         self.commands += count
         self.request_bytes += request_bytes

@@ -68,7 +68,9 @@ class Window:
                 size = max(size, _SIZE_FIRST)
         else:
             change = (QUEUE_SECONDS - queued_seconds) / seconds
-            size = max(self.size + int(weight * change), _SIZE_UNDER_LOAD)
+            # A window that was not used up would take long to shrink.
+            size = self.size if change >= 0 else min(self.size, self.used + weight)
+            size = max(size + int(weight * change), _SIZE_UNDER_LOAD)
         fitting = window_bytes * weight // (1 + reply_bytes)
         size = min(size, fitting - fitting % HEAVY)
         self.size = max(HEAVY, min(size, size_max))

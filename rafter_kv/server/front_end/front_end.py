@@ -323,7 +323,7 @@ class ClientRegistry:
         "watch",
     )
 
-    def __init__(self, connections_max: int) -> None:
+    def __init__(self, connections_max: int, round_trips: RoundTrips | None = None) -> None:
         self.connections_max = connections_max
         self.connections: dict[int, ClientConnection] = {}
         self.connections_total = 0
@@ -336,7 +336,7 @@ class ClientRegistry:
         self.statistics = ClientStatistics()
         self.memory = ClientMemory()
         self.patience = Patience()
-        self.round_trips = RoundTrips()
+        self.round_trips = round_trips or RoundTrips()
         self.greeting_info = {False: GreetingInfo(), True: GreetingInfo()}
         """By `answers_for_shard`."""
         self.users: Mapping[bytes, User] = {}

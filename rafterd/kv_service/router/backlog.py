@@ -16,6 +16,7 @@ from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
 from rafter_kv.server.front_end.patience import OVERLOADED
 from rafterd.kv_service.router.batch_pace import BatchPace
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import LATE_SHARE
 
@@ -24,6 +25,8 @@ _BACKLOG_SHARE: Final = 0.5
 _GRACE_SHARE: Final = 0.25
 _GRACE_BATCHES: Final = 4
 _STANDING_SECONDS: Final = 0.1
+_SWEPT_PER_SECOND: Final = 100_000
+"""A longer queue is swept less often, so that the sweeps take a small part of the time."""
 _PASSING_COMMANDS_MAX: Final = 1024
 _PASSING_SHARE_MAX: Final = 0.5
 """Others pass the loaders only if they leave them the rest of the next batch."""
@@ -46,11 +49,19 @@ def grant_time(outbound: OutboundBatch, now_seconds: float) -> None:
     outbound.start_late(min(now_seconds + seconds, outbound.formed_seconds + route.timeout.seconds))
 
 
+def is_standing(route: Route) -> bool:
+    """Return whether the queue of a route with a backlog is more than a short peak."""
+    return route.queue.waited_seconds >= min(_STANDING_SECONDS, route.timeout.seconds / 2)
+
+
 def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
-    """Apply the rules above to a route with a backlog."""
+    """Apply the rules above to a standing queue."""
     queue, timeout_seconds = route.queue, route.timeout.seconds
-    if queue.waited_seconds < min(_STANDING_SECONDS, timeout_seconds / 2):
+    if now_seconds < route.sweep_seconds:
         return
+    route.sweep_seconds = now_seconds + min(
+        _STANDING_SECONDS / 2 + len(queue.slots) / _SWEPT_PER_SECOND, _GRACE_SHARE * timeout_seconds
+    )
     _refuse_hopeless(route, pace, now_seconds + route.batch_seconds)
     reserve_seconds = max(route.batch_seconds, timeout_seconds / LATE_SHARE)
     late_count = queue.count_due(now_seconds + min(reserve_seconds, _GRACE_SHARE * timeout_seconds))
@@ -69,7 +80,7 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
 def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> None:
     """Refuse the commands whose clients will not wait until `answer_seconds`."""
     slots = route.queue.slots
-    if pace.fitting(route.queue.commands, len(slots)) == len(slots):
+    if pace.fitting(route.queue.commands, min(len(slots), BATCH_COMMANDS_MAX)) == len(slots):
         return  # nobody would gain
     # A request that has begun is finished.
     verdicts: dict[object, bool] = {each.slots[-1].source: False for each in route.outstanding}
@@ -87,7 +98,14 @@ def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> No
 
 
 def _are_others(slots: list[Completion]) -> list[bool]:
-    return [not _is_loader(slot) for slot in slots]
+    are_others: list[bool] = []
+    last: Completion | None = None
+    is_other = False
+    for slot in slots:
+        if slot is not last:
+            last, is_other = slot, not _is_loader(slot)
+        are_others.append(is_other)
+    return are_others
 
 
 def _is_loader(slot: Completion) -> bool:

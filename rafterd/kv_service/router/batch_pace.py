@@ -25,14 +25,14 @@ _FIRST_READ_COUNT: Final = 256
 """The same for other reads whose cost depends on the data."""
 _ROUND_TRIPS: Final = 3
 """A batch may work for this many round trips more, since its leader idles between two batches."""
-_QUEUE_PART: Final = 0.15
+_QUEUE_PART: Final = 0.1
 """And for this part of its queue's wait, which levels the waits of the routers of one leader."""
 _WORK_SECONDS_MAX: Final = 1.0
 _TOLERANCE: Final = 1.6
 _SHRINKAGE: Final = 2.0
 _GROWTH: Final = 4.0
 _GROWTH_UNDER_LOAD: Final = 1.25
-_LOAD_SECONDS: Final = 1.0
+_LOAD_SECONDS: Final = 2.0
 """A leader counts as loaded for this long after a batch that could not grow by `_GROWTH`."""
 _KEEPALIVE_SECONDS: Final = KEEPALIVE_MILLISECONDS / 1000
 _KINDS_MAX: Final = 4096
@@ -91,8 +91,10 @@ class BatchPace:
         work_seconds = outbound.work_seconds
         if outbound.reported_seconds:
             work_seconds += min(now_seconds - outbound.reported_seconds, _KEEPALIVE_SECONDS / 2)
-        # The least recent round trip: it falls at once, and rises slowly.
-        route.idle_seconds = min(max(0.0, seconds - work_seconds), 1.25 * route.idle_seconds + 1e-3)
+        # The least recent round trip: it falls at once, and rises slowly, most of all under load.
+        is_loaded = now_seconds < route.worked_seconds + _LOAD_SECONDS
+        risen_seconds = (1.02 if is_loaded else 1.5) * route.idle_seconds + 1e-3
+        route.idle_seconds = min(max(0.0, seconds - work_seconds), risen_seconds)
         target_seconds = WORK_SECONDS + _ROUND_TRIPS * route.idle_seconds
         if work_seconds:
             target_seconds += _QUEUE_PART * route.queue.waited_seconds
@@ -101,13 +103,12 @@ class BatchPace:
             # Reads get no keepalives while those of other routers run.
             work_seconds = max(work_seconds, seconds - _WORK_SECONDS_MAX)
         if _GROWTH * work_seconds >= target_seconds:
-            route.worked_seconds = now_seconds
+            route.worked_seconds, is_loaded = now_seconds, True
         if outbound.named is not None and work_seconds > _TOLERANCE * target_seconds:
             # Other routers shrink too, so only a very long batch takes a large step.
             factor_max = _SHRINKAGE * max(1.0, work_seconds / _WORK_SECONDS_MAX)
             self._shrink(outbound, outbound.named, min(work_seconds / target_seconds, factor_max))
         elif outbound.share and (outbound.named is None or work_seconds < target_seconds):
-            is_loaded = now_seconds < route.worked_seconds + _LOAD_SECONDS
             self._grow(outbound, _GROWTH_UNDER_LOAD if is_loaded else _GROWTH)
 
     def _shrink(self, outbound: OutboundBatch, named: list[int], factor: float) -> None:

@@ -48,8 +48,8 @@ from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.long_answers import take_page, whole_results
-from rafterd.kv_service.router.backlog import grant_time, has_backlog, sweep
-from rafterd.kv_service.router.batch_pace import BatchPace, note_work
+from rafterd.kv_service.router.backlog import grant_time, has_backlog, is_standing, sweep
+from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace, note_work
 from rafterd.kv_service.router.bystanders import Owners
 from rafterd.kv_service.router.detours import (
     ASIDE,
@@ -137,7 +137,9 @@ class KvRouter(Router):
 
     def _end_waits(self, route: Route, due_seconds: float) -> None:
         if has_backlog(route, due_seconds):
-            sweep(route, self._pace, due_seconds)
+            if is_standing(route):
+                self.round_trips.queued_seconds = due_seconds
+                sweep(route, self._pace, due_seconds)
             return
         if _is_behind_long_work(route, due_seconds):
             self._refuse_late(route, due_seconds)
@@ -154,6 +156,7 @@ class KvRouter(Router):
     def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
         if (
             route.outstanding
+            and not has_backlog(route, now_seconds)  # which has its own rules
             and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
         ):
             self._owners.postpone(route)
@@ -368,9 +371,12 @@ class KvRouter(Router):
         seconds = now_seconds - outbound.formed_seconds
         if route.main is route and outbound.is_full:
             route.backlog_seconds = now_seconds
-            route.batch_seconds += (seconds - route.batch_seconds) / 4
+            route.batch_seconds = max(seconds, (seconds + 3 * route.batch_seconds) / 4)
+            # Larger windows would only lengthen the queue.
+            seconds = min(seconds, route.idle_seconds + WORK_SECONDS)
         if outbound.named is not None and (outbound.is_unit or route.main is None):
-            seconds -= outbound.work_seconds  # only smaller windows can shorten that
+            # Only smaller windows can shorten the work.
+            seconds = max(0.0, seconds - outbound.work_seconds)
             source = outbound.slots[0].source
             if route.main is not None and isinstance(source, CommandSource):
                 source.trip_seconds_max = route.idle_seconds

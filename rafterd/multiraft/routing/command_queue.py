@@ -286,6 +286,10 @@ class CommandQueue:
         """Do as `fail` with some of the first commands. The others keep their deadlines."""
         if True not in chosen:
             return
+        count = chosen.count(True)
+        if False not in chosen[:count]:
+            self.fail(count, error)
+            return
         chosen = chosen + [False] * (len(self.commands) - len(chosen))
         before = [0, *accumulate(map(int, chosen))]
         marks = {at - before[at]: due for at, due in [(0, self._deadline_seconds), *self._marks]}

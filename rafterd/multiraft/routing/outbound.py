@@ -251,6 +251,7 @@ class Route:
         "queue",
         "sequence",
         "session",
+        "sweep_seconds",
         "swept_seconds",
         "term",
         "timeout",
@@ -306,8 +307,10 @@ class Route:
         """When a batch last kept the leader busy."""
         self.backlog_seconds = float("-inf")
         """When the leader last answered a full batch."""
+        self.sweep_seconds = 0.0
+        """When its backlog may be swept again."""
         self.batch_seconds = 0.0
-        """The average time of recent full batches."""
+        """The time of recent full batches. It rises at once, and falls slowly."""
         self.idle_seconds = float("inf")
         """The time of a round trip without the leader's work."""
         self.doubt_seconds = 0.0

@@ -66,7 +66,7 @@ class CommandSource:
         """Whether its last blocking command has got data without waiting."""
         self.is_checked = False
         self.is_loading = False
-        """Whether its present pipeline has had to wait for the window."""
+        """Whether its present pipeline is long, for example longer than its window."""
         self.trip_seconds_max = UNLIMITED
         """Set for the window if its own transaction has just made the round trips long."""
         self.is_transaction = False

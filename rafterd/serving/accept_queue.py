@@ -1,0 +1,149 @@
+"""Accepts the connections that wait at a listening socket, and paces them under overload.
+
+uvloop accepts one in each iteration. Those of a saturated shard take tens of milliseconds, so many
+clients that connect at once would wait for longer than their timeouts.
+
+But starting a connection costs as much as dozens of commands, and clients that time out connect
+again. So an overloaded shard starts them at a fixed rate per second of its CPU time. It prefers the
+newest, whose clients still wait, and closes those that have left after a mere handshake.
+"""
+
+import asyncio
+import logging
+import select
+import socket
+from collections import deque
+from collections.abc import Callable
+from time import thread_time
+from typing import Final
+
+from rafter_core.log_event import LogEvent
+from rafter_kv.resp.request_parser import RequestParser
+from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+STARTS_MAX: Final = 64
+"""Connections that one server starts in an iteration."""
+_ACCEPTS_MAX: Final = 256
+_STORM_COUNT: Final = 256
+"""So many waiting connections are paced even if no commands queue."""
+_STARTS_PER_SECOND: Final = 800
+_OLDEST_EVERY: Final = 4
+"""One of so many paced starts goes to the oldest connection, which bounds its wait."""
+_PEEK_BYTES: Final = 2048
+_LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)
+_TLS_HANDSHAKE: Final = b"\x16\x03"
+_GREETINGS: Final = (b"AUTH", b"HELLO", b"SELECT", b"READONLY")
+_CLIENT_GREETINGS: Final = (b"SETNAME", b"SETINFO")
+
+
+class AcceptQueue:
+    """The protocol factory of one server. `connect` returns the protocol of a connection.
+
+    `free_count` returns how many more connections the shard may have, which bounds the queue.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        connect: Callable[[], asyncio.Protocol],
+        is_overloaded: Callable[[], bool],
+        free_count: Callable[[], int],
+    ) -> None:
+        self._loop = loop
+        self._connect = connect
+        self._is_overloaded = is_overloaded
+        self._free_count = free_count
+        self._listeners: list[socket.socket] = []
+        self._waiting: deque[socket.socket] = deque()
+        self._starting: set[asyncio.Task[object]] = set()
+        self._is_scheduled = False
+        self._cpu_seconds = 0.0  # up to which the starts are used
+        self._paced_count = 0
+
+    def watch(self, server: asyncio.Server) -> None:
+        """Accept from the sockets of the server until `close`."""
+        self._listeners = [each.dup() for each in server.sockets]
+
+    def close(self) -> None:
+        """Close the copies of the server's sockets, and the connections that have not started."""
+        while self._listeners:
+            self._listeners.pop().close()
+        while self._waiting:
+            self._waiting.pop().close()
+
+    def __call__(self) -> asyncio.Protocol:
+        """Return the protocol of a connection, and accept those that wait behind it."""
+        for listener in self._listeners:
+            space = max(STARTS_MAX, self._free_count() - len(self._starting)) - len(self._waiting)
+            for _ in range(min(_ACCEPTS_MAX, space)):
+                try:
+                    self._waiting.append(listener.accept()[0])
+                except OSError:  # none waits, or the loop's own attempt will report the error
+                    break
+        if self._waiting and not self._is_scheduled:
+            self._cpu_seconds = thread_time()
+            self._start_some()
+        return self._connect()
+
+    def _start_some(self) -> None:
+        waiting = self._waiting
+        if len(waiting) >= _STORM_COUNT or self._is_overloaded():
+            self._start_paced()
+        else:
+            for _ in range(min(len(waiting), STARTS_MAX)):
+                self._start(waiting.popleft())
+        self._is_scheduled = bool(waiting)
+        if waiting:
+            self._loop.call_soon(self._start_some)
+
+    def _start_paced(self) -> None:
+        waiting = self._waiting
+        count = int((thread_time() - self._cpu_seconds) * _STARTS_PER_SECOND)
+        self._cpu_seconds += count / _STARTS_PER_SECOND
+        if not self._is_overloaded():
+            count += 1  # nothing else needs the time
+        for _ in range(_ACCEPTS_MAX if count else 0):
+            if not (waiting and _has_left(waiting[0])):
+                break
+            waiting.popleft().close()
+        for _ in range(min(count, len(waiting), STARTS_MAX)):
+            self._paced_count += 1
+            self._start(waiting.pop() if self._paced_count % _OLDEST_EVERY else waiting.popleft())
+
+    def _start(self, stream: socket.socket) -> None:
+        task = self._loop.create_task(self._loop.connect_accepted_socket(self._connect, stream))
+        self._starting.add(task)
+        task.add_done_callback(self._started)
+
+    def _started(self, task: asyncio.Task[object]) -> None:
+        self._starting.discard(task)
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
+            logger.warning(LogEvent("cannot accept client connection", error=error))
+
+
+def _has_left(stream: socket.socket) -> bool:
+    """Return whether a client has closed, and has sent nothing that outlasts its connection."""
+    poll = select.poll()
+    poll.register(stream, select.POLLRDHUP)
+    if not poll.poll(0):
+        return False
+    try:
+        data = stream.recv(_PEEK_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except OSError:
+        return True
+    return data.startswith(_TLS_HANDSHAKE) or (len(data) < _PEEK_BYTES and _only_greets(data))
+
+
+def _only_greets(data: bytes) -> bool:
+    try:
+        commands = RequestParser(_LIMITS).feed(data)
+    except ProtocolError:
+        return False
+    return all(
+        name.upper() in _GREETINGS
+        or (name.upper() == b"CLIENT" and b"".join(rest[:1]).upper() in _CLIENT_GREETINGS)
+        for name, *rest in commands
+    )
