@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.sessions.outcome import RequestOutcome
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
 from rafter_kv.results import (
@@ -80,6 +81,8 @@ def encode_into(
         parts.append(_LINES[OK] * (end - first))
         return end, budget_bytes
     null = b"$-1\r\n" if protocol == 2 else b"_\r\n"
+    outcome: object = None
+    line = b""
     for at in range(first, end):
         value: object = results[at]
         if type(value) is str:
@@ -91,6 +94,10 @@ def encode_into(
             parts.append(b":%d\r\n" % value)
         elif value is None:
             parts.append(null)
+        elif type(value) is RequestOutcome:  # a refusal must cost less than the command
+            if value is not outcome:
+                outcome, line = value, _line(value)
+            parts.append(line)
         else:
             encoder = value if isinstance(value, Encoder) else Encoder(value, protocol)
             budget_bytes = encoder.write(parts, budget_bytes)

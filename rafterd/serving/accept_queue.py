@@ -28,7 +28,7 @@ STARTS_MAX: Final = 64
 _ACCEPTS_MAX: Final = 256
 _STORM_COUNT: Final = 256
 """So many waiting connections are paced even if no commands queue."""
-_STARTS_PER_SECOND: Final = 800
+_STARTS_PER_SECOND: Final = 500
 _OLDEST_EVERY: Final = 4
 """One of so many paced starts goes to the oldest connection, which bounds its wait."""
 _PEEK_BYTES: Final = 2048

@@ -15,7 +15,7 @@ from rafter_core.sessions.completion import Completion
 from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
 from rafter_kv.server.front_end.patience import OVERLOADED
-from rafterd.kv_service.router.batch_pace import BatchPace
+from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import LATE_SHARE
@@ -25,7 +25,7 @@ _BACKLOG_SHARE: Final = 0.5
 _GRACE_SHARE: Final = 0.25
 _GRACE_BATCHES: Final = 4
 _STANDING_SECONDS: Final = 0.1
-_SWEPT_PER_SECOND: Final = 100_000
+_SWEPT_PER_SECOND: Final = 250_000
 """A longer queue is swept less often, so that the sweeps take a small part of the time."""
 _PASSING_COMMANDS_MAX: Final = 1024
 _PASSING_SHARE_MAX: Final = 0.5
@@ -62,7 +62,9 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
     route.sweep_seconds = now_seconds + min(
         _STANDING_SECONDS / 2 + len(queue.slots) / _SWEPT_PER_SECOND, _GRACE_SHARE * timeout_seconds
     )
-    _refuse_hopeless(route, pace, now_seconds + route.batch_seconds)
+    # One slow batch must not get the whole queue refused.
+    batch_seconds = min(route.batch_seconds, route.idle_seconds + 2 * WORK_SECONDS)
+    _refuse_hopeless(route, pace, route.sweep_seconds + batch_seconds)
     reserve_seconds = max(route.batch_seconds, timeout_seconds / LATE_SHARE)
     late_count = queue.count_due(now_seconds + min(reserve_seconds, _GRACE_SHARE * timeout_seconds))
     if late_count:

@@ -15,6 +15,7 @@ Only `CommandQueue` changes its state. Every method keeps these invariants:
 Callers keep the order of each connection's commands: they move connections, or their last commands.
 """
 
+from bisect import bisect_left
 from itertools import accumulate
 from typing import Final, final
 
@@ -284,20 +285,33 @@ class CommandQueue:
 
     def fail_chosen(self, chosen: list[bool], error: str) -> None:
         """Do as `fail` with some of the first commands. The others keep their deadlines."""
-        if True not in chosen:
+        failed = [at for at, is_chosen in enumerate(chosen) if is_chosen]
+        if not failed:
             return
-        count = chosen.count(True)
-        if False not in chosen[:count]:
-            self.fail(count, error)
+        end = failed[-1] + 1
+        if end == len(failed):
+            self.fail(end, error)
             return
-        chosen = chosen + [False] * (len(self.commands) - len(chosen))
-        before = [0, *accumulate(map(int, chosen))]
-        marks = {at - before[at]: due for at, due in [(0, self._deadline_seconds), *self._marks]}
-        recalled_count = self._recalled_count - before[self._recalled_count]
-        _, slots, positions = self.take(self.postpone_others(chosen))
-        if self.commands:
-            self._deadline_seconds, self._recalled_count = marks.pop(0), recalled_count
-            self._marks = [*marks.items()]
+        units: list[tuple[int, int]] = []
+        for first, size in self._units:
+            before = bisect_left(failed, first)
+            within = bisect_left(failed, first + size) - before
+            if not within:
+                units.append((first - before, size))
+            elif within != size:
+                raise InvariantError("a unit cannot be failed in part")
+        self._units = units
+        self._drop_packed()
+        self._recalled_count -= bisect_left(failed, self._recalled_count)
+        marks = {at - bisect_left(failed, at): seconds for at, seconds in self._marks}
+        self._deadline_seconds = marks.pop(0, self._deadline_seconds)
+        self._marks = [*marks.items()]
+        slots, positions = [self.slots[at] for at in failed], [self._positions[at] for at in failed]
+        kept = [at for at in range(end) if not chosen[at]]
+        self.commands[:end] = [self.commands[at] for at in kept]
+        self.slots[:end] = [self.slots[at] for at in kept]
+        self._positions[:end] = [self._positions[at] for at in kept]
+        self._writes[:end] = [self._writes[at] for at in kept]
         deliver(slots, positions, [error] * len(slots))
 
     def divide(self, numbers: dict[object, int], parts: "dict[int, CommandQueue]") -> None:

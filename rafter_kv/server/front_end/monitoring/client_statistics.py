@@ -171,29 +171,31 @@ class ClientStatistics:
         return count
 
     def _count_errors(self, slot: ReplySlot, microseconds: i64) -> None:
-        commands = slot.commands
-        for position, reply in enumerate(slot.replies):
-            if not is_error(reply):
-                continue
-            assert isinstance(reply, str)
-            word = reply[1:].partition(" ")[0]
-            code = word if word in ERROR_CODES else OTHER_ERROR
-            self.errors[code] = self.errors.get(code, 0) + 1
-            reason = reason_of_refusal(reply) if code == "BUSY" else None
-            if reason is not None:
-                self.refusals[reason] = self.refusals.get(reason, 0) + 1
-            command = slot.command if commands is None else commands[position]
-            if not command:
-                continue
-            count = self._of(command)
-            if code == OTHER_ERROR or reply.startswith(_EXECUTED):
-                count.failed += 1
-            else:
-                count.rejected += 1
-                count.calls -= 1
-                count.microseconds -= microseconds
-                count.ticks -= slot.times[position]
-                count.times[bucket_of(microseconds)] -= 1
+        """Count each run of equal errors at once: under overload, whole pipelines are refused."""
+        replies, names, end = slot.replies, slot.names(), 0
+        while end < len(replies):
+            begin, reply = end, replies[end]
+            end += 1
+            if is_error(reply):
+                while end < len(replies) and replies[end] is reply and names[end] is names[begin]:
+                    end += 1
+                self._count_error(reply, names[begin], slot.times[begin:end], microseconds)
+
+    def _count_error(self, reply: str, command: bytes, times: list[int], microseconds: i64) -> None:
+        word, calls = reply[1:].partition(" ")[0], len(times)
+        code = word if word in ERROR_CODES else OTHER_ERROR
+        self.errors[code] = self.errors.get(code, 0) + calls
+        reason = reason_of_refusal(reply) if code == "BUSY" else None
+        if reason is not None:
+            self.refusals[reason] = self.refusals.get(reason, 0) + calls
+        if not command:
+            return
+        count = self._of(command)
+        if code == OTHER_ERROR or reply.startswith(_EXECUTED):
+            count.failed += calls
+        else:
+            count.rejected += calls
+            self._add(command, -calls, microseconds, bucket_of(microseconds), -sum(times))
 
 
 def bucket_of(microseconds: i64) -> i64:

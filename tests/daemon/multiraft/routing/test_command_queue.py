@@ -164,3 +164,17 @@ def test_the_parts_of_divided_queues_have_their_units_and_the_earliest_deadline(
     assert (parts[0].commands, parts[0].deadline_seconds) == ([[b"b"]], 9.0)
     assert (parts[2].commands, parts[2].deadline_seconds) == ([[b"a"], [b"c"], [b"d"]], 7.0)
     assert parts[2].until_unit(3) == (1, False)
+
+
+def test_failing_some_commands_leaves_the_units_and_deadlines_of_the_others():
+    now = [0.0]
+    queue, slot = CommandQueue(RequestTimeout(4.0, lambda: now[0])), Completion(None, 8)
+    for first in (0, 2, 4, 6):
+        queue.add_unit([[b"%d" % first], [b"%d" % (first + 1)]], True, slot, first)
+        now[0] += 1.0
+        queue.mark_arrivals()
+    queue.fail_chosen([True, True, False, False, True, True], "-BUSY")
+    assert slot.replies == ["-BUSY", "-BUSY", None, None] * 2
+    for deadline_seconds, positions in (5.0, [2, 3]), (7.0, [6, 7]):
+        assert (queue.deadline_seconds, queue.until_unit(4)) == (deadline_seconds, (2, True))
+        assert queue.take(2)[2] == positions
