@@ -7,6 +7,7 @@ from typing import Final, cast
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
 from rafterd.counters import Counter
@@ -29,8 +30,9 @@ from rafterd.multiraft.host.group_host import GroupHost
 from rafterd.multiraft.host.interfaces import HostOwner, Surroundings
 from rafterd.multiraft.routing.router import Router
 
-BLOCKED_POLLS: Final = 5
-"""An outbox is blocked if its oldest change has stayed for this many polls."""
+_POLL_SECONDS: Final = 0.1
+BLOCKED_SECONDS: Final = 0.5
+"""An outbox is blocked if its oldest change has stayed for this long."""
 OUTBOX_PARTS: Final = 8
 """All blocked outboxes together may use one such part of the memory limit."""
 OUTBOX_BYTES_MIN: Final = 64 << 10
@@ -172,7 +174,7 @@ class KvHost(GroupHost):
         limits = [each for each in limits if each[1]]
         scarcest = max(limits, key=lambda each: each[0] / each[1], default=(0, 0))
         self._trimming.follow_memory(*scarcest)
-        self._backlogs.poll(min([limit for _, limit in limits], default=0))
+        self._backlogs.poll(min([limit for _, limit in limits], default=0), self._loop.time())
 
 
 class FeedBacklogs:
@@ -185,15 +187,15 @@ class FeedBacklogs:
     def __init__(self, services: Mapping[int, KvService], shards: int) -> None:
         self._services = services
         self._shards = shards
-        # By group and token: the origin and number of the oldest change, and its age in polls.
-        self._oldest: dict[int, dict[int, tuple[int, int, int]]] = {}
+        # By group and token: the origin and number of the oldest change, and when it is overdue.
+        self._oldest: dict[int, dict[int, tuple[int, int, PollDeadline]]] = {}
 
     def watch(self, group: int) -> None:
         """Follow the outboxes of a group until they are empty."""
         if group not in self._oldest:
             self._oldest[group] = {}
 
-    def poll(self, limit_bytes: int) -> None:
+    def poll(self, limit_bytes: int, now_seconds: float) -> None:
         """Set `Feed.is_blocked`. Call it ten times a second. A limit of 0 is none."""
         watched, self._oldest = self._oldest, {}
         for group in watched.keys() & self._services.keys():
@@ -201,10 +203,15 @@ class FeedBacklogs:
             outboxes = self._shards * len(self._services) * max(1, len(feeds))
             bytes_max = max(OUTBOX_BYTES_MIN, limit_bytes // (OUTBOX_PARTS * outboxes))
             for feed in feeds:
-                polls = 0
+                is_overdue = False
                 if feed.outbox:
                     oldest, before = feed.outbox[0][:2], watched[group].get(feed.token)
-                    polls = before[2] + 1 if before and before[:2] == oldest else 0
-                    self._oldest.setdefault(group, {})[feed.token] = (*oldest, polls)
+                    if before and before[:2] == oldest:
+                        deadline = before[2]
+                        deadline.pause(_POLL_SECONDS)
+                    else:
+                        deadline = PollDeadline(BLOCKED_SECONDS, now_seconds)
+                    is_overdue = deadline.has_passed(now_seconds)
+                    self._oldest.setdefault(group, {})[feed.token] = (*oldest, deadline)
                 is_large = limit_bytes > 0 and feed.outbox_bytes >= bytes_max
-                feed.is_blocked = is_large and polls >= BLOCKED_POLLS
+                feed.is_blocked = is_large and is_overdue

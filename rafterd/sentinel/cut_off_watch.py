@@ -10,6 +10,7 @@ from typing import Final
 from rafter_core.log_event import LogEvent
 from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
+from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafterd.boot import ShardBoot
 from rafterd.sentinel.port import SentinelPort
 
@@ -21,7 +22,7 @@ it fail its health checks. With a Sentinel port it does not wait for one."""
 
 
 class CutOffWatch:
-    """Sets `ClientRegistry.is_cut_off` of one shard, after at least `polls_min` polls in a row."""
+    """Sets `ClientRegistry.is_cut_off` of one shard, after at least `down_after_ms`."""
 
     def __init__(
         self,
@@ -29,25 +30,30 @@ class CutOffWatch:
         clients: ClientRegistry,
         port: SentinelPort,
         poll_ms: int,
-        polls_min: int,
+        down_after_ms: int,
     ) -> None:
         self._shard, self._shared = boot.shard, boot.shared
         self._clients = clients
         self._port = port
         self._is_enabled = boot.config.client.close_when_cut_off
-        self._polls = 0
-        self._close_polls = polls_min
+        self._poll_seconds = poll_ms / 1000
+        self._deadline: PollDeadline | None = None
+        self._close_seconds = down_after_ms / 1000
         if not boot.config.client.sentinel_port:
-            self._close_polls = max(polls_min, _CLOSE_MS // poll_ms)
+            self._close_seconds = max(down_after_ms, _CLOSE_MS) / 1000
 
-    def poll(self, view: SentinelView) -> None:
+    def poll(self, view: SentinelView, now_seconds: float) -> None:
         """Close all connections once the node has been cut off for long enough."""
         if not self._is_enabled:
             return
         has_joined = view.master is not None or self._shared.feature_level > 0
-        self._polls = self._polls + 1 if view.is_cut_off and has_joined else 0
-        self._clients.is_cut_off = self._polls >= self._close_polls
-        if self._polls == self._close_polls:
+        if not (view.is_cut_off and has_joined):
+            self._deadline, self._clients.is_cut_off = None, False
+            return
+        self._deadline = self._deadline or PollDeadline(self._close_seconds, now_seconds)
+        self._deadline.pause(self._poll_seconds)
+        if self._deadline.has_passed(now_seconds) and not self._clients.is_cut_off:
+            self._clients.is_cut_off = True
             if self._shard == 0:
                 reason = "this node reaches neither a majority nor a leader"
                 logger.warning(LogEvent("disconnecting clients", reason=reason))

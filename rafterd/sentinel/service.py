@@ -161,15 +161,14 @@ class SentinelService:
         timeout_ms = config.raft.election_timeout_ticks * config.raft.tick_milliseconds
         poll_ms = max(_POLL_MS, config.raft.tick_milliseconds)
         self._silent_polls_max = max(_SILENT_POLLS_MIN, math.ceil(timeout_ms / poll_ms) + 2)
-        front.clients.sentinel = SentinelView(
-            client.sentinel_name, run_id, down_after_ms=self._silent_polls_max * poll_ms
-        )
+        down_ms = self._silent_polls_max * poll_ms
+        front.clients.sentinel = SentinelView(client.sentinel_name, run_id, down_after_ms=down_ms)
         self.port = SentinelPort(front.clients, client.sentinel_requirepass, Turns(front.slices))
         self._choice = MasterChoice(self._node, self._loads)
         self._peers: dict[int, _Peer] = {}
         self._sent: dict[type[PackedReport], object] = {}
         self._polls = 0
-        self._cut_off = CutOffWatch(boot, front.clients, self.port, poll_ms, self._silent_polls_max)
+        self._cut_off = CutOffWatch(boot, front.clients, self.port, poll_ms, down_ms)
         self._announced = front.clients.sentinel
         self._stable_polls = 0
         self.handlers: Handlers = {PackedReport: self._on_report, PackedView: self._on_view}
@@ -182,7 +181,7 @@ class SentinelService:
         self._stable_polls += 1
         if self._stable_polls >= ANNOUNCE_POLLS:
             self._announce(view)
-        self._cut_off.poll(view)
+        self._cut_off.poll(view, self._now_seconds())
 
     def _on_report(self, node: int, _shard: int, message: PackedReport) -> None:
         self._peers.setdefault(node, _Peer()).report = message.decode(message.packed, _Report)
