@@ -62,7 +62,7 @@ from rafter_kv.server.front_end.connection_state import (
     Stage,
 )
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, SilentSlot
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
@@ -284,7 +284,10 @@ class RespConnection(ClientConnection):
         self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
     def gives_up_before(self, answer_seconds: float, /) -> bool:
-        return self._wait.is_in_vain(self, answer_seconds)
+        if not self._wait.is_in_vain(self, answer_seconds):
+            return False
+        # Nobody would see the refusal of a command without a reply.
+        return not any(isinstance(slot, SilentSlot) for slot in self._replies.slots)
 
     def _resume(self) -> None:
         self._reader.resume(self)

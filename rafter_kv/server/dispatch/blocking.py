@@ -79,6 +79,7 @@ class BlockedCommand(KeyWaiter):
         "_parts",
         "_position",
         "_requests",
+        "_restorer",
         "_slot",
         "_spec",
         "_states",
@@ -114,6 +115,7 @@ class BlockedCommand(KeyWaiter):
         self._called: dict[int, int] = {}  # by group, the index of its first ready key
         self._confirmed = 0  # the position of the key for which earlier groups were asked again
         self._give_up: Callable[[], None] | None = None
+        self._restorer: CommandSource | None = None  # the source of its push-backs
         self._is_trying = False
         self._has_waited = False
         self._is_expired = False
@@ -449,9 +451,11 @@ class BlockedCommand(KeyWaiter):
         blocking = DATA_COMMANDS[executed[0]].blocking
         if blocking is None or is_error(result) or must_block(executed, result):
             return
+        source = self._restorer = self._restorer or CommandSource(False)
+        source.is_loading = True  # so that no backlog refuses the only copy of the elements
         for command in blocking.restore(executed, result):
             group = self._groups.group_by_slot[slot_of(command[1])]
-            self._groups.submit(group, command, True, _Attempt(self._slot.connection, None), 0)
+            self._groups.submit(group, command, True, _Attempt(source, None), 0)
 
     def _end(self, result: Result) -> None:
         if self._found:  # an error of another group will come again

@@ -48,6 +48,8 @@ if TYPE_CHECKING:
 COMMANDS_PER_ROUND: Final = 4096
 """A round takes no further connection after resubmitting this many commands."""
 _JOINED_COMMANDS_MAX: Final = 256
+_JOINED_SCRIPTS_MAX: Final = 8
+"""As many as a new connection joins: no router can divide a transaction that takes too long."""
 
 
 class _Submission:
@@ -226,6 +228,9 @@ class Rerouter:
             if connection in busy:  # its backlog may take another route, and would overtake
                 router.is_draining = True
             elif not backlog.in_flight:
+                backlog.source.is_loading = connection.is_loading
+                if connection.is_loading:  # its time in queues does not count
+                    backlog.deadline_seconds = 0.0
                 count += self._continue(backlog)
             if not (backlog.in_flight or backlog.waiting):
                 del self._backlogs[connection]
@@ -313,8 +318,10 @@ class Rerouter:
     def _start_transaction(self, backlog: _Backlog, deadline_seconds: float) -> int:
         waiting = backlog.waiting
         taken = [waiting.popleft()]
+        scripts = 0
         while waiting and len(taken) < _JOINED_COMMANDS_MAX:
-            if not self._may_join(taken[0], waiting[0]):
+            scripts += _is_script(taken[-1].commands[0])
+            if scripts >= _JOINED_SCRIPTS_MAX or not self._may_join(taken[0], waiting[0]):
                 break
             taken.append(waiting.popleft())
         relay = _Relay(backlog, taken, self._router.scheduler.schedule)

@@ -1,0 +1,71 @@
+"""Overload that meets migration, failover, blocking commands and silent clients."""
+
+import pytest
+
+from tests.sim.load import Application, charge_for_scripts, script
+from tests.sim.scripted import ask, let_pass, scripted, send
+
+COST = 0.02
+WORK = [script(COST)]
+
+
+@pytest.fixture(autouse=True)
+def _costly_scripts(monkeypatch):
+    charge_for_scripts(monkeypatch)
+
+
+def begin_load(cluster, pipelines):
+    """Queue more than the request timeout of work, and let that time pass."""
+    loaders = Application(cluster, "loader")
+    for _ in range(pipelines):
+        loaders.send(WORK * 40)
+    let_pass(cluster, 5)
+    return loaders
+
+
+def test_a_bulk_load_outlasts_a_migration():
+    with scripted(nodes=1) as cluster:
+        loaders = begin_load(cluster, 20)
+        assert ask(cluster, 1, "RAFTER.RESHARD 2") == ["OK"]
+        assert loaders.finish() == {"ok": 800}
+        assert ask(cluster, 1, "GET done") == ["800"]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [["CLIENT REPLY SKIP", "INCR sent"], ["CLIENT REPLY OFF", "INCR sent", "CLIENT REPLY ON"]],
+    ids=["skip", "off and on"],
+)
+def test_a_command_without_a_reply_is_not_refused_early(lines):
+    with scripted(nodes=1) as cluster:
+        pool, patient = Application(cluster, "pool", 1.0), Application(cluster, "patient")
+        pool.offer(WORK, 3 / COST, 3)
+        patient.repeat(WORK, 4, clients=100)
+        let_pass(cluster, 1)
+        refused = send(cluster, 1, "CLIENT SETNAME pool-0", "INCR refused")
+        ask(cluster, 1, "CLIENT SETNAME pool-0", *lines)
+        assert refused()[1].startswith("BUSY")
+        assert ask(cluster, 1, "GET sent") == ["1"]
+        pool.finish()
+        patient.finish()
+
+
+def test_an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue():
+    with scripted(nodes=1) as cluster:
+        worker, loaders = Application(cluster, "worker", 0.2), Application(cluster, "loader")
+        ask(cluster, 1, "RPUSH jobs first second")
+        pop, disk = [(b"BLPOP", b"jobs", b"0")], cluster.nodes[1].disk
+        worker.send(pop)
+        let_pass(cluster, 0.1)
+        usual, disk.sync_seconds = disk.sync_seconds, (0.4, 0.4)
+        worker.send(pop)
+        let_pass(cluster, 0.1)
+        disk.sync_seconds = usual
+        loaders.repeat(WORK, 4, clients=100)
+        for _ in range(10):
+            loaders.send(WORK * 40)
+        crowd = Application(cluster, "crowd")
+        crowd.offer(WORK, 1 / COST, 4)
+        for each in worker, loaders, crowd:
+            each.finish()
+        assert ask(cluster, 1, "LPOP jobs") == ["second"]
