@@ -62,7 +62,7 @@ class DictClient(Generic[V]):
         self.link = link
         self.timeout = timeout
         self.contention = Contention()
-        self._values = Values(values)
+        self._values = Values(values, link.has_older_peers)
         self._others: dict[object, DictClient[Any]] = {}
 
     def of(self, values: type[W]) -> DictClient[W]:
@@ -84,7 +84,13 @@ class DictClient(Generic[V]):
 
     def are_equal(self, key: str, expected: bytes | None, found: bytes | None) -> bool:
         """Tell whether a value is the expected one in another encoding, as a reordered dict is."""
-        return expected is not None and self.unpack(key, found) == self.unpack(key, expected)
+        if expected is None:
+            return False
+        value, wanted = self.unpack(key, found), self.unpack(key, expected)
+        try:  # writing has normalized `expected`, which 0.6.0 did not do to what it stored
+            return value == wanted or self.unpack(key, self.pack(value)) == wanted
+        except InvalidArgument:
+            return False
 
     async def get(self, key: str) -> V | None:
         return self.unpack(key, await self.link.call(DictState.get, key))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import inspect
 import math
 import time
@@ -23,6 +24,7 @@ from rafterd.library.api.sync import SyncGroup
 from rafterd.objects.errors import InvalidArgument, Unsupported
 from rafterd.objects.machine import TICK
 from rafterd.objects.methods import Method
+from rafterd.objects.offers import read_offers
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -45,6 +47,12 @@ def finish(coroutine: Coroutine[Any, Any, R]) -> R:
     except StopIteration as end:
         return cast("R", end.value)
     raise AssertionError("a blocking link never suspends")
+
+
+@functools.lru_cache(maxsize=16)
+def _is_older(program: bytes) -> bool:
+    offers = read_offers(program).values()
+    return not any(each.details and each.details.reads_stored_models for each in offers)
 
 
 class Deadline:
@@ -76,6 +84,12 @@ class Link:
         self.group = group
         self._timeout = timeout
         self._stale = stale
+
+    def has_older_peers(self) -> bool:
+        """Tell whether a replica may run 0.6.0 or earlier. A socket's client cannot know."""
+        group = self.group._group if isinstance(self.group, SyncGroup) else self.group
+        programs = group._peer_programs() if isinstance(group, Group) else []
+        return programs is None or any(map(_is_older, programs))
 
     def may_pass(self, error: GroupError) -> bool:
         """Tell whether a call has only lacked an answer, so that a wait should continue."""

@@ -7,10 +7,17 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any, Final
 
-from rafterd.objects.model_json import checking_validator, key_of, objects_in, to_json
+from rafterd.objects.model_json import (
+    VALIDATOR_ERROR,
+    checking_validator,
+    has_late_code,
+    key_of,
+    objects_in,
+    to_json,
+)
 from rafterd.objects.models import attributes_in, fields_of, is_model
 
 MASK: Final = "**********"
@@ -37,6 +44,44 @@ def _is_due_to_json(model: Any, error: Any) -> bool:
         for name, value, info in _declared(each)
         if {name, input_key(name, info)} & {"root", *error["loc"]}
     )
+
+
+def is_due_to_edit(error: Any, model: Any, read: Any, read_errors: list[Any]) -> bool:
+    """Tell whether an edit has caused an error. `read` is the model as it was read, or None.
+
+    A validator may reject its own result, or clear or rewrite a text after its constraints. So
+    such errors count only where the model that was read has none.
+    """
+    cls, kind = _class_at(model, error["loc"]), error["type"]
+    earlier = [each for each in read_errors if _keys(each) == _keys(error)]
+    may_be_rewritten = kind.startswith(("string_", "too_")) or error["input"] is None
+    if kind == VALIDATOR_ERROR or (may_be_rewritten and has_late_code(cls)):
+        return not earlier and _class_at(read, error["loc"]) is cls
+    return _gist(error) not in map(_gist, earlier)
+
+
+def _keys(error: Any) -> list[str]:
+    return [each for each in error["loc"] if isinstance(each, str)]
+
+
+def _gist(error: Any) -> object:
+    return error["msg"], None if isinstance(error["input"], dict) else error["input"]
+
+
+def _class_at(value: Any, place: Iterable[object]) -> type:
+    """Return the class of the last model on the way to the place of an error."""
+    cls = type(value)
+    for step in place:
+        value = value.root if getattr(value, "__pydantic_root_model__", False) else value
+        parts: Any = enumerate(value) if isinstance(value, list | tuple) else ()
+        if is_model(type(value)):
+            parts = ((input_key(name, info), each) for name, each, info in _declared(value))
+        elif isinstance(value, dict):
+            parts = value.items()
+        # A step may also name a member of a union.
+        value = next((each for key, each in parts if step in (key, str(key))), value)
+        cls = type(value) if is_model(type(value)) else cls
+    return cls
 
 
 def input_key(name: str, info: Any) -> str:

@@ -16,6 +16,8 @@ _CONSTRAINTS: Final = frozenset(
      "max_digits", "decimal_places", "tz_constraint"}
 )  # fmt: skip
 ATOMS: Final = frozenset({type(None), bool, int, float, str})
+VALIDATOR_ERROR: Final = "after_validator"
+"""The type of the errors that `checking_validator` has for the application's own validators."""
 _INPUTS: Final = {"str": (str,), "int": (str, int), "float": (str, int, float)}
 _REFUSALS: Final = (ValueError, AssertionError)
 _NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
@@ -34,6 +36,16 @@ def from_json(cls: Any, text: Any, *, was_valid: bool) -> Any:
         if was_valid:
             with contextlib.suppress(Exception):
                 return with_plain_zones(_lenient_validator(cls).validate_json(text))
+        raise
+
+
+def from_stored_json(cls: Any, text: str) -> Any:
+    """Do as `from_json` for what was valid, whichever exception an `after` validator raises."""
+    try:
+        return from_json(cls, text, was_valid=True)
+    except Exception:
+        with contextlib.suppress(Exception):
+            return with_plain_zones(_lenient_validator(cls, Exception).validate_json(text))
         raise
 
 
@@ -67,16 +79,37 @@ def objects_in(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
 @per_class
 def has_varying_defaults(cls: Any) -> bool:
     """Tell whether a model, or one within it, has a default factory other than a container."""
+    containers = list, dict, set, tuple, frozenset
+    return any(each.get("default_factory", list) not in containers for each in _schemas(cls))
+
+
+@per_class
+def has_late_code(cls: Any) -> bool:
+    """Tell whether the application may change a model's fields after their constraints passed."""
+    functions: list[Any] = []
+    for each in _schemas(cls):
+        if each.get("type") == "model" and "cls" in each:
+            functions += each["cls"].__init__, each["cls"].model_post_init
+        elif each.get("type") in ("function-after", "function-wrap"):
+            call = each["function"]
+            functions += [call["function"]] if isinstance(call, dict) else []  # not a serializer
+    return any(map(_is_own, functions))
+
+
+def _is_own(function: Any) -> bool:
+    module = getattr(getattr(function, "func", function), "__module__", None) or ""
+    return not module.startswith("pydantic.")
+
+
+def _schemas(cls: Any) -> Iterator[dict[str, Any]]:
     pending = [cls.__pydantic_core_schema__]
     while pending:
         schema = pending.pop()
         if isinstance(schema, dict):
-            if schema.get("default_factory", list) not in (list, dict, set, tuple, frozenset):
-                return True
+            yield schema
             pending += schema.values()
         elif isinstance(schema, list | tuple):
             pending += schema
-    return False
 
 
 def new_model(cls: Any, fields: dict[str, Any], extra: object, given: set[str]) -> Any:
@@ -91,10 +124,10 @@ def new_model(cls: Any, fields: dict[str, Any], extra: object, given: set[str]) 
 
 
 @functools.lru_cache(maxsize=256)
-def _lenient_validator(cls: Any) -> Any:
+def _lenient_validator(cls: Any, refusals: Any = _REFUSALS) -> Any:
     from pydantic_core import SchemaValidator
 
-    return SchemaValidator(_lenient(cls.__pydantic_core_schema__))
+    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, refusals))
 
 
 @functools.lru_cache(maxsize=256)
@@ -102,34 +135,39 @@ def checking_validator(cls: Any) -> Any:
     """Return a validator for a model's own output, which skips checks of raw input and of time."""
     from pydantic_core import SchemaValidator
 
-    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, keeps_checks=True))
+    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, Exception, keeps_checks=True))
 
 
-def _lenient(schema: Any, keeps_checks: bool = False) -> Any:
-    """Return a core schema without constraints, whose validators let a refused value pass."""
+def _lenient(schema: Any, refusals: Any, keeps_checks: bool = False) -> Any:
+    """Return a core schema without constraints, whose validators let a refused value pass.
+
+    `refusals` are the exceptions by which `after` validators and `model_post_init` refuse.
+    """
     if isinstance(schema, list | tuple):
-        return type(schema)(_lenient(each, keeps_checks) for each in schema)
+        return type(schema)(_lenient(each, refusals, keeps_checks) for each in schema)
     if not isinstance(schema, dict):
         return schema
     if not isinstance(kind := schema.get("type"), str):
-        return {key: _lenient(each, keeps_checks) for key, each in schema.items()}
+        return {key: _lenient(each, refusals, keeps_checks) for key, each in schema.items()}
     made = {
-        key: each if key in _NOT_SCHEMAS else _lenient(each, keeps_checks)
+        key: each if key in _NOT_SCHEMAS else _lenient(each, refusals, keeps_checks)
         for key, each in schema.items()
         if key not in (("now_op",) if keeps_checks else _CONSTRAINTS)
     }
     last = "function-plain" if keeps_checks else "function-after"
     if kind in ("function-before", "function-wrap", last):
-        call, caught = made["function"], Exception if keeps_checks else _REFUSALS
+        call, caught = made["function"], refusals if keeps_checks or kind == last else _REFUSALS
         is_wrap = kind == "function-wrap"
         call["function"] = functools.partial(_tolerate, call["function"], caught, is_wrap)
+    elif kind == "function-after" and _is_own(function := made["function"]["function"]):
+        made["function"]["function"] = functools.partial(_label_refusal, function)
     if keeps_checks and kind == "function-after" and made["schema"]["type"] in _INPUTS:
         inputs = _INPUTS[made["schema"]["type"]]
         return _around(made, "function-wrap", functools.partial(_unless_converted, inputs))
     if kind != "model":
         return made
     # Pydantic would use the validator that the class has, so a stand-in takes the attributes.
-    finish = functools.partial(_from_stand_in, made["cls"], made.pop("post_init", None))
+    finish = functools.partial(_from_stand_in, made["cls"], made.pop("post_init", None), refusals)
     made |= {"cls": _StandIn, "custom_init": False}
     return _around(made, "function-after", finish)
 
@@ -137,6 +175,15 @@ def _lenient(schema: Any, keeps_checks: bool = False) -> Any:
 def _around(schema: dict[str, Any], kind: str, function: object) -> dict[str, Any]:
     outer = {"type": kind} | ({"ref": schema.pop("ref")} if "ref" in schema else {})
     return outer | {"schema": schema, "function": {"type": "no-info", "function": function}}
+
+
+def _label_refusal(validator: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return validator(*arguments)
+    except Exception as error:  # noqa: BLE001 - such as the HTTP error of a web framework
+        from pydantic_core import PydanticCustomError
+
+        raise PydanticCustomError(VALIDATOR_ERROR, "{text}", {"text": repr(error)}) from None
 
 
 def _unless_converted(inputs: Any, value: Any, validate: Callable[[Any], Any]) -> Any:
@@ -153,11 +200,11 @@ class _StandIn:
     )
 
 
-def _from_stand_in(cls: Any, post_init: str | None, found: Any) -> Any:
+def _from_stand_in(cls: Any, post_init: str | None, refusals: Any, found: Any) -> Any:
     extra = getattr(found, "__pydantic_extra__", None)
     model = new_model(cls, vars(found), extra, found.__pydantic_fields_set__)
     if post_init:
-        _tolerate(getattr(model, post_init), _REFUSALS, False, None)
+        _tolerate(getattr(model, post_init), refusals, False, None)
     return model
 
 

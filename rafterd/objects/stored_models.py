@@ -11,13 +11,20 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from msgspec.msgpack import decode, encode
 
-from rafterd.objects.model_checks import MASK, checked_input, input_key
-from rafterd.objects.model_json import ATOMS, from_json, key_of, objects_in, to_json
+from rafterd.objects.model_checks import MASK, checked_input, input_key, is_due_to_edit
+from rafterd.objects.model_json import (
+    ATOMS,
+    from_json,
+    from_stored_json,
+    key_of,
+    objects_in,
+    to_json,
+)
 from rafterd.objects.models import (
     ImageReader,
     NoImage,
@@ -45,10 +52,20 @@ class _Patch(NamedTuple):
     """Whether validation gives an unequal value, and not only another type or time zone."""
 
 
-class _GivenOfInvalid(set[str]):
-    """The `model_fields_set` of a model that was invalid when read. `model_copy` keeps it."""
+class _GivenOfRead(set[str]):
+    """The `model_fields_set` of a model that was read from `form`. `model_copy` keeps it."""
 
-    form: Any = None
+    __slots__ = ("form",)
+
+    def __init__(self, names: Iterable[str] = (), form: Any = None) -> None:
+        super().__init__(names)
+        self.form = form
+
+    def __copy__(self) -> _GivenOfRead:
+        return _GivenOfRead(self, self.form)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return set, ([*self],)  # a pickle needs no rafter, and has no earlier values
 
     def __repr__(self) -> str:
         return repr({*self})
@@ -73,7 +90,7 @@ def store_model(model: Any) -> object:
         text = _marked(model, text)
         twin = _validated(cls, text, was_valid=True)
         patches = [*_patches(model, twin, [])]
-        if not patches and text.rstrip() == to_json(model, warnings=False):
+        if not patches and _is_enough(model, text):
             form = text
         elif not any(_patches(model, _patched(twin, patches), [], is_patched=True)):
             exact = encode_model(twin, notes=(text, patches))
@@ -82,22 +99,34 @@ def store_model(model: Any) -> object:
     return form
 
 
+def _is_enough(model: Any, text: str) -> bool:
+    """Tell whether a text is a model's own JSON, and 0.6.0 can read it."""
+    with contextlib.suppress(Exception):
+        from_json(type(model), text, was_valid=True)
+        return text.rstrip() == to_json(model, warnings=False)
+    return False
+
+
+def with_image(cls: Any, form: object) -> object:
+    """Return a result of `store_model` in a form from which 0.6.0 gets `model_fields_set`."""
+    if not (isinstance(form, str) and form.endswith("\t")):
+        return form
+    exact = encode_model(load_model(cls, form), notes=(form, []))
+    return exact if isinstance(exact, bytes) else form
+
+
 def _refuse(model: Any, errors: list[Any], patches: list[_Patch]) -> None:
     """Raise the first error that is new, and is not due to a validator that has run twice."""
     changed = {each.path[-1][1] for each in patches if each.keeps_value}
-    earlier = []
-    if errors and isinstance(given := model.model_fields_set, _GivenOfInvalid):
-        earlier = [*map(_gist, checked_input(load_model(type(model), given.form))[1])]
+    read, read_errors = None, []
+    if errors and isinstance(given := model.model_fields_set, _GivenOfRead):
+        with contextlib.suppress(ValueError):  # `model_construct` may pass it to another class
+            read_errors = checked_input(read := load_model(type(model), given.form))[1]
     for each in errors:
         is_repeated = changed.intersection(each["loc"]) if each["loc"] else changed
-        if not is_repeated and _gist(each) not in earlier:
+        if not is_repeated and is_due_to_edit(each, model, read, read_errors):
             place = ".".join(map(str, [type(model).__name__, *each["loc"]]))
             raise ValueError(f"{place}: {each['msg']}")
-
-
-def _gist(error: Any) -> object:
-    keys = [each for each in error["loc"] if isinstance(each, str)]
-    return keys, error["msg"], None if isinstance(error["input"], dict) else error["input"]
 
 
 def _marked(model: Any, text: str) -> str:
@@ -154,6 +183,8 @@ def _patches(
             continue
         field = fields.get(name) or other_field(type(twin))
         place = [*path, [name, input_key(name, field.info) if name in fields else name]]
+        if any(type(a) is not type(b) and type(a) in field.classes.values() for _, a, b in inner):
+            is_matched = False  # a union has the subclass too
         if is_matched or (name in fields and _is_conversion(field, value, other)):
             for positions, *pair in inner:
                 yield from _patches(pair[0], pair[1], place + positions, is_patched=is_patched)
@@ -187,7 +218,7 @@ def _items(container: Any) -> Any:
 def _is_conversion(field: Any, value: Any, other: Any) -> bool:
     """Tell whether validation has only normalized a value: its type, or case and padding."""
     if type(value) is type(other) is str:
-        return value.strip().lower() == other.strip().lower()
+        return other.lower() in (value.lower(), value.strip().lower())
     if type(value) is int and type(other) is float:
         return value == other
     return field.has_type(other) and not field.has_type(value)
@@ -210,14 +241,12 @@ def load_model(cls: Any, form: Any) -> Any:
         model = _from_image(cls, form, text, valid)
     else:
         model = _patched(_validated(cls, text, was_valid=True) if valid is None else valid, patches)
-    if valid is None:
-        object.__setattr__(model, _GIVEN, given := _GivenOfInvalid(model.model_fields_set))
-        given.form = form
+    object.__setattr__(model, _GIVEN, _GivenOfRead(model.model_fields_set, form))
     return model
 
 
 def _validated(cls: Any, text: str, *, was_valid: bool = False) -> Any:
-    model = from_json(cls, text, was_valid=was_valid)
+    model = from_stored_json(cls, text) if was_valid else from_json(cls, text, was_valid=False)
     if marks := text[len(text.rstrip()) :]:
         for at, each, name in _numbered(model, text):
             if marks[at : at + 1] == "\t":

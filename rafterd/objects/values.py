@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from typing import Any, Generic, TypeVar, cast
 
 import msgspec
@@ -17,7 +18,7 @@ from rafterd.objects.shapes import (
     canonical,
     encode,
 )
-from rafterd.objects.stored_models import load_model, store_model
+from rafterd.objects.stored_models import load_model, store_model, with_image
 from rafterd.objects.unchecked import UncheckedDecoder
 
 V = TypeVar("V")
@@ -30,14 +31,17 @@ def _load(cls: Any, form: Any) -> Any:
 class _Models:
     """The hooks of msgspec for the models in one value. Each is validated once."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_older_readers: bool) -> None:
         self.needs_images = False
+        self.has_changed_subclass = False
+        self._has_older_readers = has_older_readers
         self._forms: dict[int, object] = {}
         self._models: dict[object, Any] = {}
 
     def store(self, model: Any) -> object:
         if id(model) not in self._forms:
             form = store_model(model) if is_model(type(model)) else encode_model(model)
+            form = with_image(type(model), form) if self._has_older_readers else form
             self.needs_images |= form is None
             self._forms[id(model)], self._models[getattr(form, "data", form)] = form, model
         return self._forms[id(model)]
@@ -49,13 +53,25 @@ class _Models:
         model = self._models.get(getattr(form, "data", form))
         if type(model) is cls:
             return model
-        return _load(cls, form) if isinstance(model, cls) else decode_model(cls, form)
+        if not isinstance(model, cls):
+            return decode_model(cls, form)
+        try:
+            found = _load(cls, form)
+        except ValueError:
+            self.needs_images = True
+            return model
+        self.has_changed_subclass |= vars(found) != vars(model)  # it may have other aliases
+        return found
 
 
 class Values(Generic[V]):
-    """The encoding of one type. Raises TypeError if it has none."""
+    """The encoding of one type. Raises TypeError if it has none.
 
-    def __init__(self, annotation: type[V]) -> None:
+    `has_older_readers()` tells whether a program with 0.6.0 may read what is written now.
+    """
+
+    def __init__(self, annotation: type[V], has_older_readers: Callable[[], bool] = bool) -> None:
+        self._has_older_readers = has_older_readers
         self._annotation = annotation
         self._shape = shape = Shape(annotation, "the type of the values", OBJECT_VALUE_BYTES_MAX)
         self._read = UncheckedDecoder(annotation, _load).decode if shape.has_models else shape.read
@@ -75,11 +91,19 @@ class Values(Generic[V]):
 
     def _encode(self, value: V) -> bytes:
         if self._shape.has_models:
-            models = _Models()
+            models = _Models(self._has_older_readers())
             packed = msgspec.msgpack.encode(value, enc_hook=models.store)
             if not models.needs_images and len(packed) <= OBJECT_VALUE_BYTES_MAX:
                 decode = msgspec.msgpack.Decoder(self._annotation, dec_hook=models.check).decode
-                return self._with_offsets(value, packed, decode(packed), models.store, decode)
+                decoded = decode(packed)
+                if models.has_changed_subclass:
+                    with contextlib.suppress(ValueError):  # it has more fields, which are dropped
+                        return self._encode_exactly(value)
+                if not models.needs_images:
+                    return self._with_offsets(value, packed, decoded, models.store, decode)
+        return self._encode_exactly(value)
+
+    def _encode_exactly(self, value: V) -> bytes:
         return self._with_offsets(value, *self._shape.send(value), encode_model, self._shape.decode)
 
     def _with_offsets(self, value: V, packed: bytes, decoded: V, hook: Any, decode: Any) -> bytes:

@@ -259,6 +259,12 @@ class Gossip:
         """Return the last report of each peer that has the group."""
         return {node: groups[group] for node, groups in self._reports.items() if group in groups}
 
+    def peer_programs(self, group: int) -> list[bytes] | None:
+        """Return the programs of connected peers, or None before any news. It is thread-safe."""
+        peers = self._reports.copy()
+        reports = [groups.get(group) for node, groups in peers.items() if self.is_up(node)]
+        return [each.program for each in reports if each and each.program] if peers else None
+
     def records(self, group: int) -> dict[int, GroupRecord]:
         """Return the last reported record of each peer that has one."""
         reports = self._reports.items()

@@ -8,6 +8,7 @@ import sys
 import textwrap
 from dataclasses import dataclass
 from decimal import Decimal
+from types import SimpleNamespace
 
 import msgspec
 
@@ -171,3 +172,21 @@ def restored(machine, cls):
 
 def create(nodes, make, members=(1, 2, 3)):
     return asyncio.gather(*(nodes.open(n, make, members, "create_group") for n in members))
+
+
+class Local(Replica):
+    """A blocking group of one replica."""
+
+    def propose(self, command, **_):
+        return self.apply(command)
+
+    def read(self, question, **_):
+        return self.machine.query(question)
+
+    def status(self):
+        return SimpleNamespace(role="leader")
+
+    def wait_for(self, question, condition, **_):
+        answer = self.read(question)
+        assert condition(answer), "it would wait for ever"
+        return answer

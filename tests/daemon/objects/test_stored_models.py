@@ -2,6 +2,7 @@
 
 import enum
 import hashlib
+import pickle
 import threading
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -27,9 +28,19 @@ from pydantic import (
     model_validator,
 )
 
-from rafterd.objects import InvalidArgument
+from rafterd.objects import (
+    Dict,
+    DictState,
+    DictState2,
+    InvalidArgument,
+    ObjectMachine,
+    SyncDict,
+    proxy,
+)
 from rafterd.objects.shapes import Shape
 from rafterd.objects.values import Values
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.objects.kit import Local, create
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 
@@ -40,6 +51,12 @@ def stored(model, reader=None):
 
 def day_of(text):
     return date(*map(int, text.split("/")))
+
+
+def without_prefix(text):
+    if not text.startswith("id-"):
+        raise ValueError("it lacks the prefix")
+    return text[3:]
 
 
 def hashed(text):
@@ -55,6 +72,10 @@ class Address(BaseModel):
     floor: int = 0
 
 
+class Home(Address):
+    pass
+
+
 class Account(BaseModel):
     balance: int = Field(default=10, ge=0, alias="balanceCents")
     address: Address | None = None
@@ -68,6 +89,11 @@ AWKWARD = {
     "output alias": (Annotated[int, Field(serialization_alias="other")], 1),
     "divided": (Annotated[int, AfterValidator(lambda n: n // 100)], 500),
     "hashed": (Annotated[str, Field(max_length=9), AfterValidator(hashed)], "tulip"),
+    "rejected": (Annotated[str, AfterValidator(without_prefix)], "id-7"),
+    "looked up": (Annotated[str, AfterValidator(lambda key: {"a": "b"}[key])], "a"),
+    "stripped": (Annotated[str, Field(pattern="-"), AfterValidator(lambda s: s.strip("-"))], "-1"),
+    "padded": (Annotated[str, AfterValidator(lambda text: text + "\n")], "a"),
+    "subclass": (Address | Home, Home(city="a")),
     "parsed": (Annotated[date, BeforeValidator(day_of)], "2030/1/2"),
     "printed": (Annotated[date, PlainSerializer(lambda day: f"{day:%d %b}")], date(2030, 1, 2)),
     "rounded": (Annotated[float, PlainSerializer(lambda n: round(n))], 1.5),
@@ -193,7 +219,8 @@ class Span(BaseModel):
 def test_a_private_attribute_arrives_and_the_validator_of_the_model_refuses():
     span = Span()
     span._owner = "ann"
-    assert stored(span)._owner == "ann"
+    span = stored(span)
+    assert span._owner == "ann"
     span.first = 1
     with pytest.raises(InvalidArgument, match="ends too early"):
         stored(span)
@@ -228,3 +255,74 @@ def test_a_subclass_is_read_as_the_declared_class_and_another_class_is_refused()
     for wrong in Account(), "{}", 1, {"city": "a"}, b"{}\n \t \t":
         with pytest.raises(InvalidArgument):
             values.pack(wrong)
+
+
+class Signup(BaseModel):
+    password: str
+    repeated: str | None
+
+    @model_validator(mode="after")
+    def check(self):
+        if self.password != self.repeated:
+            raise ValueError("they differ")
+        self.repeated = None
+        return self
+
+
+def test_a_validator_refuses_only_where_it_accepts_what_was_read():
+    club = stored(create_model("Club", users=(list[Signup], []), spans=(list[Span], [Span()]))())
+    for password in "ab":
+        club.users.append(Signup(password=password, repeated=password))
+        club = stored(club)
+    assert [each.password for each in club.users] == ["a", "b"]
+    club.spans[0].first = 1
+    for each in club, club.model_copy(), club.model_copy(deep=True):
+        with pytest.raises(InvalidArgument, match="ends too early"):
+            stored(each)
+
+
+def test_a_value_stays_readable_whichever_exception_its_validator_raises_later():
+    rooms = {"a": "a"}
+    cls = create_model("Stay", room=(Annotated[str, AfterValidator(lambda key: rooms[key])], ...))
+    packed = Values(cls).pack(cls(room="a"))
+    rooms.clear()
+    assert stored(Values(cls).unpack(packed, "key")).room == "a"
+
+
+def test_a_pickle_of_a_model_that_was_read_needs_no_rafter():
+    assert b"rafterd" not in pickle.dumps(stored(Account()))
+
+
+@pytest.mark.parametrize(("name", "kind"), [("city", str), ("floor", int)])
+def test_a_subclass_with_other_aliases_keeps_its_values(name, kind):
+    cls = create_model("Form", __base__=Address, **{name: (kind, Field(alias="other"))})
+    data, values = {"city": "a", "floor": 2}, Values(Address)
+    assert values.unpack(values.pack(cls(**data, other=data[name])), "key") == Address(**data)
+
+
+def test_a_value_that_release_6_has_not_normalized_can_be_swapped():
+    cls = create_model("User", mail=(Annotated[str, AfterValidator(str.lower)], ""))
+    users = SyncDict(group := Local(DictState2), cls)
+    group(DictState.set, "a", Shape(cls, "0.6.0").encode(cls().model_copy(update={"mail": "Ann"})))
+    assert not users.compare_and_set("a", cls(mail="bob"), None)
+    assert users.compare_and_set("a", users.get("a"), None)
+
+
+class Older(ObjectMachine):
+    def describe_program(self):
+        return super().describe_program().replace(b"reads_stored_models", b"_" * 19)
+
+
+@with_nodes
+async def test_release_6_gets_the_fields_that_were_set_while_a_replica_runs_it(nodes):
+    async def written(group):
+        await group.check()
+        await (values := Dict(group, Address, timeout=30)).set("a", Address(city="a"))
+        assert (await values.get("a")).model_fields_set == {"city"}
+        return await proxy(DictState2, group, timeout=30).get("a")
+
+    one, *_ = await create(nodes, Dict.machine)
+    assert len(await written(one)) < 30
+    await nodes.stop(3)
+    await (await nodes.open(3, lambda: Older(DictState2), how="join_group")).catch_up(timeout=30)
+    assert Shape(Address, "0.6.0").read(await written(one)).model_fields_set == {"city"}

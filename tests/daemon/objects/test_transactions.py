@@ -7,7 +7,6 @@ import math
 import os
 import time
 from itertools import islice
-from types import SimpleNamespace
 from typing import assert_type
 
 import pytest
@@ -35,7 +34,7 @@ from rafterd.objects import (
     dict_state,
 )
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Account, Replica, create, restored
+from tests.daemon.objects.kit import Account, Local, create, restored
 
 
 async def mypy_checks_the_calls(values: Dict[int], blocking: SyncDict[int]) -> None:
@@ -49,24 +48,6 @@ async def mypy_checks_the_calls(values: Dict[int], blocking: SyncDict[int]) -> N
     assert_type(blocking.transact(lambda tx: tx.get("a")), int | None)
     blocking.commit([Equals("a", None), Prefix("b", 0)], [Put("a", 1), Delete("b")])
     blocking.commit([], [Put("a", "1")])  # type: ignore[arg-type]
-
-
-class Local(Replica):
-    """A blocking group of one replica."""
-
-    def propose(self, command, **_):
-        return self.apply(command)
-
-    def read(self, question, **_):
-        return self.machine.query(question)
-
-    def status(self):
-        return SimpleNamespace(role="leader")
-
-    def wait_for(self, question, condition, **_):
-        answer = self.read(question)
-        assert condition(answer), "it would wait for ever"
-        return answer
 
 
 @pytest.fixture
