@@ -65,7 +65,7 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
     # One slow batch must not get the whole queue refused.
     batch_seconds = min(route.batch_seconds, route.idle_seconds + 2 * WORK_SECONDS)
     _refuse_hopeless(route, pace, route.sweep_seconds + batch_seconds)
-    reserve_seconds = max(route.batch_seconds, timeout_seconds / LATE_SHARE)
+    reserve_seconds = max(route.batch_seconds / 2, timeout_seconds / LATE_SHARE)
     late_count = queue.count_due(now_seconds + min(reserve_seconds, _GRACE_SHARE * timeout_seconds))
     if late_count:
         queue.fail_chosen(_are_others(queue.slots[:late_count]), NOT_STARTED)
