@@ -31,6 +31,15 @@ def test_a_bulk_load_outlasts_a_migration():
         assert ask(cluster, 1, "GET done") == ["800"]
 
 
+def test_a_bulk_load_outlasts_a_stall_that_is_shorter_than_the_timeout():
+    with scripted(nodes=1) as cluster:
+        loaders, disk = begin_load(cluster, 16), cluster.nodes[1].disk
+        usual, disk.sync_seconds = disk.sync_seconds, (2.3, 2.3)
+        let_pass(cluster, 1.5)
+        disk.sync_seconds = usual
+        assert loaders.finish() == {"ok": 640}
+
+
 @pytest.mark.parametrize(
     "lines",
     [["CLIENT REPLY SKIP", "INCR sent"], ["CLIENT REPLY OFF", "INCR sent", "CLIENT REPLY ON"]],

@@ -79,6 +79,18 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
             queue.postpone_others(are_others)
 
 
+def carry_over(route: Route, now_seconds: float) -> None:
+    """Renew the deadlines that loaders have used up in a backlog which has just ended.
+
+    Its leader may be stalled or lost, and they wait for that about as long as a new command would.
+    """
+    queue, end_seconds = route.queue, route.backlog_seconds + route.timeout.seconds
+    if now_seconds < end_seconds:
+        worn_count = queue.count_due(end_seconds - _GRACE_SHARE * route.timeout.seconds)
+        if False in _are_others(queue.slots[:worn_count]):
+            queue.postpone_others(_are_others(queue.slots))
+
+
 def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> None:
     """Refuse the commands whose clients will not wait until `answer_seconds`."""
     slots = route.queue.slots

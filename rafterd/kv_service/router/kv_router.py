@@ -48,7 +48,13 @@ from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.long_answers import take_page, whole_results
-from rafterd.kv_service.router.backlog import grant_time, has_backlog, is_standing, sweep
+from rafterd.kv_service.router.backlog import (
+    carry_over,
+    grant_time,
+    has_backlog,
+    is_standing,
+    sweep,
+)
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace, note_work
 from rafterd.kv_service.router.bystanders import Owners
 from rafterd.kv_service.router.detours import (
@@ -141,6 +147,7 @@ class KvRouter(Router):
                 self.round_trips.queued_seconds = due_seconds
                 sweep(route, self._pace, due_seconds)
             return
+        carry_over(route, due_seconds)
         if _is_behind_long_work(route, due_seconds):
             self._refuse_late(route, due_seconds)
         super()._end_waits(route, due_seconds)
