@@ -218,12 +218,14 @@ def test_a_tracked_script_leaves_its_transaction_the_access_to_indexes(
     served: Cluster, client: redis.Redis
 ) -> None:
     add(client, "a")
-    with redis.Redis(port=served[1].client_port, protocol=2) as user:
+    with redis.Redis(port=served[1].client_port, protocol=3) as user:
         user.client_tracking_on()
         pipeline = user.pipeline().eval_ro("return 1", 0)
         ask(pipeline, "FT.ALIASADD", "other", "i")
         ask(pipeline, "FT.SEARCH", "i", "*", "NOCONTENT")
-        assert pipeline.execute() == [1, b"OK", [1, b"i:a"]]
+        _, added, matches = pipeline.execute()
+        assert (added, matches[b"total_results"]) == (b"OK", 1)
+        assert user.client_getredir() == 0, "redis-py has retried on a connection without tracking"
 
 
 def test_a_shard_port_searches_all_groups_and_its_flush_drops_the_index_in_all(
