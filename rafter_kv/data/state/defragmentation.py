@@ -13,14 +13,24 @@ from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.relocation import Relocation, fill_free_lists, relocated
 
+_PAGES_AT_ONCE: Final = 2048
+"""Pages have many sizes, and the C library reuses the last few freed blocks of each size first."""
 _REBUILT_BYTES_MAX: Final = 32 << 10
 """Much of such a collection is small objects, which move only if it is built anew."""
 
 
 def defragmenting(keys: StoredKeys) -> Relocation:
     """Move the data. Advance it only between entries, and while the keyspace is not frozen."""
+    old_pages: list[bytes] = []
+
+    def move_page(page: bytes) -> bytes:
+        if len(old_pages) >= _PAGES_AT_ONCE:
+            old_pages.clear()
+        old_pages.append(page)
+        return relocated(page)
+
     for number in range(BUCKET_COUNT):
-        yield from keys.table.relocating_pages(number)
+        yield from keys.table.relocating_pages(number, move_page)
         names = keys.table.relocate_keys(number)
         if keys.field_deadlines is not None:
             keys.field_deadlines.relocate(number, names)

@@ -36,7 +36,8 @@ from rafter_kv.data.types.data_type import ESCAPE, STRING_KIND
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.data.values.relocation import Relocation, relocated, relocating_strings
+from rafter_kv.data.values.relocation import Move, Relocation, relocated, relocating_strings
+from rafter_kv.data.values.untracked import untracked
 from rafter_kv.slots import slot_of
 
 KEY_BYTES: Final = 140
@@ -352,10 +353,13 @@ class KeyTable:
             raise ValueError(f"unexpected pages for bucket {number}")
         self.pages.load(number, first, pages)
 
-    def relocating_pages(self, number: int) -> Relocation:
+    def relocating_pages(self, number: int, move: Move) -> Relocation:
         """Move the pages of a bucket in memory."""
         bucket = self.pages.buckets[number]
-        return relocating_strings(bucket.pages if bucket.count else [])
+        if bucket.count:
+            bucket.pages = untracked(bucket.pages.copy())
+            bucket.deadlines.relocate()
+            yield from relocating_strings(bucket.pages, move)
 
     def relocate_keys(self, number: int) -> dict[bytes, bytes]:
         """Move the names and deadlines of a bucket's objects; return each name's new object."""

@@ -49,6 +49,11 @@ class MinTree:
         if 4 * length <= self._width:
             self._resize(self._width // 2)
 
+    def relocate(self) -> None:
+        """Move the tree in memory."""
+        if self._width:
+            self._nodes = self._nodes[:]
+
     def earliest(self, count_max: int) -> list[int]:
         """Return the lowest indexes that hold the minimum, up to `count_max`; none for NEVER."""
         found: list[int] = []
