@@ -49,7 +49,7 @@ from rafter_kv.server.connection.tracked_commands import (
     track,
     valid_spec,
 )
-from rafter_kv.server.connection.window import JOINED
+from rafter_kv.server.connection.window import COMMANDS_FIRST, JOINED
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
@@ -485,11 +485,12 @@ def submit_scripts(
     assert spec is not None, "the caller has checked"
     commands[first][0] = spec.name
     may_join = connection.front_end.feature_level >= EFFECTS_LEVEL
+    factor = JOINED if connection.is_loading or len(commands) > COMMANDS_FIRST else 1
     for at in range(end, len(commands) if may_join else end):
         route = valid_route(commands[at])
         if route is None:
             break
-        if not replies.enter_window(slot, at, JOINED * route.weight_of(commands[at])):
+        if not replies.enter_window(slot, at, factor * route.weight_of(commands[at])):
             connection.is_loading = True
             break
         if route.name in RUNNING_SCRIPTS or (

@@ -13,7 +13,7 @@ from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory
 
 HEAVY: Final = 32
 JOINED: Final = 4
-"""A factor for the commands that join a script's transaction, which no router can divide."""
+"""A factor for a long pipeline of scripts that form transactions, which no router can divide."""
 COMMANDS_FIRST: Final = 32
 COMMANDS_MAX: Final = 256
 """The first and the largest window, in heavy commands."""
