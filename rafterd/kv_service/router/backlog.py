@@ -49,6 +49,20 @@ def grant_time(outbound: OutboundBatch, now_seconds: float) -> None:
     outbound.start_late(min(now_seconds + seconds, outbound.formed_seconds + route.timeout.seconds))
 
 
+def awaits_recall(route: Route, now_seconds: float) -> bool:
+    """Return whether overdue batches wait for locks at a saturated leader.
+
+    It hands them back once the batches before them have run, so their outcome will be known.
+    """
+    formed_seconds, timeout_seconds = route.outstanding[0].formed_seconds, route.timeout.seconds
+    return (
+        route.main is not None
+        and has_backlog(route.main, formed_seconds)
+        and now_seconds < route.locked_seconds + _GRACE_SHARE * timeout_seconds
+        and now_seconds < formed_seconds + timeout_seconds
+    )
+
+
 def is_standing(route: Route) -> bool:
     """Return whether the queue of a route with a backlog is more than a short peak."""
     return route.queue.waited_seconds >= min(_STANDING_SECONDS, route.timeout.seconds / 2)

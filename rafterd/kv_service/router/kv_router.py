@@ -49,6 +49,7 @@ from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.kv_service.router.backlog import (
+    awaits_recall,
     carry_over,
     grant_time,
     has_backlog,
@@ -376,8 +377,8 @@ class KvRouter(Router):
             return
         route, now_seconds = outbound.route, self._now_seconds()
         seconds = now_seconds - outbound.formed_seconds
-        if route.main is route and outbound.is_full:
-            route.backlog_seconds = now_seconds
+        if route.main is not None and outbound.is_full:
+            route.backlog_seconds = route.main.backlog_seconds = now_seconds
             route.batch_seconds = max(seconds, (seconds + 3 * route.batch_seconds) / 4)
             # Larger windows would only lengthen the queue.
             seconds = min(seconds, route.idle_seconds + WORK_SECONDS)
@@ -441,7 +442,8 @@ class KvRouter(Router):
         route.busy_seconds = outbound.sent_seconds = now_seconds
         at = reply.start + max(0, len(reply.results) - 1)
         note_work(outbound, reply, at, now_seconds)
-        if outbound.formed_seconds and has_backlog(route, outbound.formed_seconds):
+        # A batch may have spent its time behind locks, or behind a backlog of the same leader.
+        if route.detour or has_backlog(self._routes[route.group], outbound.formed_seconds):
             grant_time(outbound, now_seconds)
         slot = slots[at] if at < len(slots) else None
         if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
@@ -517,7 +519,7 @@ class KvRouter(Router):
 
     def _is_late(self, route: Route, now_seconds: float) -> bool:
         """Fail reads alone behind long work: a timeout would leave later writes in doubt."""
-        if not super()._is_late(route, now_seconds):
+        if not super()._is_late(route, now_seconds) or awaits_recall(route, now_seconds):
             return False
         if not _is_behind_long_work(route, now_seconds):
             return True

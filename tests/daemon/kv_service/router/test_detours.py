@@ -96,3 +96,17 @@ def test_a_connection_stays_behind_its_write_that_has_timed_out_on_a_detour() ->
         request = only(bench.taken()).request
         assert request.detour == detour
         bench.reply(request)
+
+
+def test_a_write_that_gets_its_lock_late_may_finish_behind_the_work_of_others() -> None:
+    bench = leading()
+    slot = bench.send("INCR k")
+    request = only(bench.taken()).request
+    report(bench, request)
+    bench.now_seconds += TIMEOUT_SECONDS - 1
+    request = only(hand_back(bench, request)).request
+    for _ in range(15):
+        bench.piece(request, 1, [], is_last=False)
+        bench.tick(0.1)
+    bench.reply(request, results=[1])
+    assert slot.replies == [1]
