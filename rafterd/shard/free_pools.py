@@ -21,6 +21,7 @@ _HEADER_BYTES: Final = 48
 _BLOCK_BYTES: Final = 512
 _OFFSETS: Final = range(_HEADER_BYTES, POOL_BYTES - _BLOCK_BYTES + 1, _BLOCK_BYTES)
 _UNPARKED_AT_ONCE: Final = 256
+_PR_SET_THP_DISABLE: Final = 41
 _PYTHON_MAX: Final = (3, 14)
 """Check `Objects/obmalloc.c` of a later version before raising this."""
 
@@ -55,6 +56,8 @@ class FreePools:
         """Park pools until the allocator maps a new arena, which shows that none is left."""
         others = array("Q")  # the gaps of pools in use, which the allocator hands out first
         is_over = not _can_park()
+        # Transparent huge pages would make parked pools resident again, and nothing could use them.
+        _LIBC.prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0)))
         try:
             while not is_over:
                 mark = self._measure_arenas()

@@ -9,7 +9,7 @@ import pytest
 from rafterd.shard import free_pools
 
 PROGRAM = """
-import mmap, runpy, sys
+import ctypes, mmap, runpy, sys
 
 def size(field):
     with open("/proc/self/statm") as file:
@@ -27,6 +27,8 @@ for _ in range(int(sys.argv[2])):
     del strings
     for _ in pools.parking():
         pass
+for each in kept:  # MADV_COLLAPSE: what the kernel does in time, if huge pages are always on
+    ctypes.CDLL(None).madvise(ctypes.c_void_p(id(each) >> 21 << 21), ctypes.c_size_t(2 << 20), 25)
 assert set(kept) == {b"%400d" % 7}
 print(size(0) - began[0] >> 20, size(1) - began[1] >> 20, pools.parked_bytes >> 20)
 """
