@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from functools import partial
 
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.counters import Counter
@@ -65,8 +66,8 @@ def moving_data(replicas: Mapping[int, Replica]) -> Iterator[bool]:
     for group in [*replicas]:
         replica = replicas.get(group)
         if replica is not None and isinstance(replica.machine, KeyValueMachine):
-            work = replica.machine.defragmenting()
-            while not (replica.is_condemned or replica.is_installing):
-                if (must_wait := next(work, None)) is None:
-                    break
-                yield must_wait
+            yield from replica.machine.defragmenting(partial(_loses_its_data, replica))
+
+
+def _loses_its_data(replica: Replica) -> bool:
+    return replica.is_condemned or replica.is_installing

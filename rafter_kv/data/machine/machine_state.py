@@ -219,15 +219,17 @@ class MachineState(KeyedMachine):
         """Whether a snapshot or another view keeps the old values of keys that change."""
         return any(keyspace.is_frozen for keyspace in self._databases.used())
 
-    def defragmenting(self) -> Iterator[bool]:
+    def defragmenting(self, is_given_up: Callable[[], bool] = bool) -> Iterator[bool]:
         """Move all data in memory, in short steps. Yields True while it has to wait."""
         for keyspace in [*self._databases.used()]:
             table, work = keyspace.table, defragmenting(keyspace)
-            while keyspace.table is table and keyspace in self._databases.used():
+            while not (table.is_retired or is_given_up()) and keyspace in self._databases.used():
                 must_wait = self._is_mid_entry or keyspace.is_frozen
                 if not must_wait and next(work, True):
                     break
                 yield must_wait
+            if table.is_retired:  # this may be the last reference
+                keyspace.lazy_free(table.allocations())
 
     def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
         """Set the function that frees large values incrementally."""

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import msgpack
 
 from rafter_kv.data.state.key_frames import chunked_parts
+from rafter_kv.data.state.removed import dropped
 from rafter_kv.data.state.stored_keys import StoredKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.values.collection import Collection
@@ -37,6 +38,7 @@ def defragmenting(keys: StoredKeys) -> Relocation:
         for key in names.values():
             yield from _moving_value(keys, key)
             yield None
+    yield None  # a shard may have a thousand empty groups
 
 
 def _moving_value(keys: StoredKeys, key: bytes) -> Relocation:
@@ -54,6 +56,7 @@ def _moving_value(keys: StoredKeys, key: bytes) -> Relocation:
         for _ in value.relocating():
             yield None
             if keys.table.get_object(key) is not value:
+                keys.lazy_free(dropped([value]))  # this may be the last reference
                 return
 
 

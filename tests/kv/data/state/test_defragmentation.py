@@ -2,13 +2,15 @@
 
 import gc
 import tracemalloc
+from collections.abc import Sized
 from itertools import islice
 from random import Random
 
 import pytest
 
+from rafter_core.slices import freeing
 from rafter_kv.data.machine.machine import KeyValueMachine
-from tests.kv.data.machine.kit import Log, read, restored, write
+from tests.kv.data.machine.kit import Log, image, read, restored, write
 
 # By type: commands that add a member, remove one, and read all. @ is a number, and # a member.
 TYPES = {
@@ -97,6 +99,32 @@ def test_a_key_that_is_removed_while_it_moves_stays_away(removal: bytes) -> None
     write(machine, log, 2, removal)
     assert not any(work)
     assert read(machine, 2, b"EXISTS k") == [0]
+
+
+@pytest.mark.parametrize("removal", [b"FLUSHALL", b"DEL k", None])
+def test_data_that_is_removed_while_it_moves_is_freed_in_parts(removal: bytes | None) -> None:
+    parts: list[Sized] = []
+    tracemalloc.start()
+    try:
+        machine, log = filled("list", 2000, 2000)
+        machine.free_with(parts.extend)
+        work = machine.defragmenting()
+        next(work)
+        if removal:
+            write(machine, log, 2, removal)
+        else:
+            machine.recover_from_snapshot([image(KeyValueMachine())])
+        sum(freeing(parts))
+        assert not any(work)
+        assert tracemalloc.get_traced_memory()[0] > 2000 * 2000
+        sum(freeing(parts))
+        assert tracemalloc.get_traced_memory()[0] < 1 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_an_empty_group_takes_a_step_so_that_many_make_no_long_pause() -> None:
+    assert [*KeyValueMachine().defragmenting()] == [False]
 
 
 @pytest.mark.parametrize("kind", TYPES)
