@@ -18,8 +18,10 @@ from time import thread_time
 from typing import Final
 
 from rafter_core.log_event import LogEvent
+from rafter_kv.data.command_spec import Trait
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
+from rafter_kv.server.commands.table import commands_with
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -34,7 +36,7 @@ _OLDEST_EVERY: Final = 4
 _PEEK_BYTES: Final = 2048
 _LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)
 _TLS_HANDSHAKE: Final = b"\x16\x03"
-_GREETINGS: Final = (b"AUTH", b"HELLO", b"SELECT", b"READONLY")
+_GREETINGS: Final = commands_with(Trait.LOGS_IN) | {b"SELECT", b"READONLY"}
 _CLIENT_GREETINGS: Final = (b"SETNAME", b"SETINFO")
 
 

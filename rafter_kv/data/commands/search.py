@@ -39,6 +39,14 @@ command: Final = data_commands(group="search", level=SEARCH_LEVEL, positions=NON
 _SINCE: Final = "7.4.0"
 _PER_MATCH: Final = "O(N) where N is the number of matches."
 _GUIDE: Final = "See [Search](search.md)."
+INDEX_POSITIONS: Final = {
+    DROPINDEX: (1,),
+    b"FT.ALTER": (1,),
+    b"FT.ALIASADD": (2,),
+    b"FT.ALIASUPDATE": (1, 2),
+    b"FT.ALIASDEL": (1,),
+}
+"""The commands that change existing indexes, and the arguments that name these or their aliases."""
 
 
 def _on_own(view: OverlayView, arguments: Arguments) -> Result:

@@ -23,7 +23,6 @@ from rafter_kv.data.search.protocol import (
     ANSWER,
     CHECK,
     IN_PORTIONS,
-    INDEX_POSITIONS,
     INFO,
     LIST,
     MEASURE,
@@ -142,12 +141,14 @@ def _concluding(
     return (yield from whole(tags)) if protocol == BOTH else tags
 
 
-def checking(groups: Groups, command: Arguments, grants: bytes) -> Incremental[None]:
-    """Raise CommandError unless the grants cover the indexes that a command changes.
+def checking(
+    groups: Groups, command: Arguments, positions: tuple[int, ...], grants: bytes
+) -> Incremental[None]:
+    """Raise CommandError unless the grants cover the indexes that a command names at `positions`.
 
     An unknown name is left to the command.
     """
-    for at in INDEX_POSITIONS[command[0]]:
+    for at in positions:
         request = [REQUEST, CHECK, grants, b"", command[0], command[at]]
         results = yield from groups.asking([request.copy() for _ in range(groups.count)])
         for result in results:

@@ -68,15 +68,6 @@ BUILDING: Final = (
 LOADING: Final = "-BUSY A node is still loading its search libraries. Retry later"
 FORBIDDEN: Final = "-NOPERM User does not have the required permissions for all keys of the index"
 
-INDEX_POSITIONS: Final = {
-    DROPINDEX: (1,),
-    b"FT.ALTER": (1,),
-    b"FT.ALIASADD": (2,),
-    b"FT.ALIASUPDATE": (1, 2),
-    b"FT.ALIASDEL": (1,),
-}
-"""The commands that change existing indexes, and the arguments that name these or their aliases."""
-
 
 def deletes_documents(command: Arguments) -> bool:
     """Return whether a command is FT.DROPINDEX with DD."""

@@ -22,8 +22,8 @@ from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.machine.effects import MESSAGES
-from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.results import Result, wrong_arity
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import (

@@ -18,6 +18,7 @@ from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.data.commands.scan_options import scan_options
+from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.lua_runtime.runtime import (
     Program,
@@ -29,7 +30,6 @@ from rafter_kv.data.lua_runtime.runtime import (
 from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.script_requests import FUNCTION_KIND, REPORTS_CALLS, REPORTS_READS, SCRIPT_KIND
-from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT, limit_at
 from rafter_kv.results import (

@@ -16,11 +16,11 @@ from typing import Any, Final, TypeAlias
 
 from rafter_core.features import SEARCH_PORTIONS_LEVEL
 from rafter_kv.costs import Incremental, keeping_result
+from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped
 from rafter_kv.data.search.coordination import Groups, checking, releasing, searching
 from rafter_kv.data.search.portions import HOLD_SECONDS, PORTION_SECONDS
 from rafter_kv.data.search.protocol import (
-    INDEX_POSITIONS,
     INTERRUPTED,
     OBSTRUCTING,
     OUTDATED,
@@ -93,7 +93,7 @@ class LockedGroups(Groups):
         """Return the error for a change of an index, unless the user has access to its keys."""
         try:
             if grants := grants_of(user, command):
-                fiber.finish(checking(self, command, grants))
+                fiber.finish(checking(self, command, INDEX_POSITIONS[command[0]], grants))
         except CommandError as error:
             return error.line
         return None

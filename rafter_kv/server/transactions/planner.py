@@ -9,11 +9,11 @@ from typing import Final
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
+from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.legacy.interface import runs_in_log
 from rafter_kv.data.machine.steps import ONLY_KEY, TRANSACTION
 from rafter_kv.data.script_requests import RUN, is_logged
-from rafter_kv.data.search.protocol import INDEX_POSITIONS
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.results import Arguments
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, SPLIT_BY_KEYS
