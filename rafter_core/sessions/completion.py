@@ -14,7 +14,7 @@ class Completion:
 
     def __init__(self, source: object, count: int) -> None:
         self.source = source
-        self.replies: list[Any] = [None] * count
+        self.replies: list[Any] = [None] if count == 1 else [None] * count  # quicker
         self.waiting = count
 
     def is_patient(self, _now_seconds: float, /) -> bool:
@@ -29,11 +29,15 @@ class Completion:
 def deliver(slots: Sequence[Completion], positions: Sequence[int], results: Sequence[Any]) -> None:
     """Put each result at its position of its slot, and complete the slots that are full then."""
     # Compiled code is much faster for lists than for any sequence.
-    own_slots, own_positions, own_results = [*slots], [*positions], [*results]
-    if not len(own_slots) == len(own_positions) == len(own_results):
-        raise ValueError(f"{len(own_results)} results for {len(own_slots)} commands")
-    for at, slot in enumerate(own_slots):
-        slot.replies[own_positions[at]] = own_results[at]
+    deliver_lists([*slots], [*positions], [*results])
+
+
+def deliver_lists(slots: list[Completion], positions: list[int], results: list[Any]) -> None:
+    """Like `deliver`, for lists that nothing changes meanwhile."""
+    if not len(slots) == len(positions) == len(results):
+        raise ValueError(f"{len(results)} results for {len(slots)} commands")
+    for at, slot in enumerate(slots):
+        slot.replies[positions[at]] = results[at]
         slot.waiting -= 1
         if not slot.waiting:
             slot.complete()

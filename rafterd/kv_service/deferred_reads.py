@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Any, Final, cast
 
 from rafter_core.entries import new_tuple
+from rafter_core.sessions.completion import Completion
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
 from rafter_kv.server.front_end.in_flight.reply_slot import TOO_LARGE_TO_SHARE, SharedSource
@@ -49,6 +50,23 @@ def within_limit(request: Request, result: object, position: int) -> object:
         request.replied_bytes += size_bytes
         return result
     return f"{_DEFERRED}{size_bytes}"
+
+
+def limit_short_strings(request: Request, results: list[Any]) -> bool:
+    """Do as `within_limit` with all results if none can be deferred; return whether that is so."""
+    limit = request.limit
+    if limit is None or request.batch.write_positions is None:
+        return True
+    small_bytes, total_bytes = min(_SMALL_BYTES, limit.reply_bytes), 0
+    for result in results:
+        if isinstance(result, bytes):
+            if len(result) >= small_bytes:
+                return False
+            total_bytes += len(result)
+        elif result is not None:
+            return False
+    request.replied_bytes += total_bytes
+    return True
 
 
 def is_deferred(result: object) -> bool:
@@ -88,7 +106,8 @@ class DeferredReads:
         granted: list[int] = []
         shared: list[int] = []
         left = len(writes)
-        for at in range(len(slots) - 1, -1, -1):
+        is_plain = not (left or later or waiting) and _are_of_clients(slots)
+        for at in range(-1 if is_plain else len(slots) - 1, -1, -1):
             source = slots[at].source
             if left and writes[left - 1] == at:  # the leader may turn a script into a read
                 later.add(source)
@@ -184,6 +203,16 @@ class DeferredReads:
         """Forget the reads that have left these queues otherwise than in a batch."""
         queued = {id(command) for route in routes for command in route.queue.commands}
         self.waiting = {key: read for key, read in self.waiting.items() if key in queued}
+
+
+def _are_of_clients(slots: list[Any]) -> bool:
+    last: object = None
+    for slot in slots:
+        if slot is not last:  # the commands of a pipeline share one check
+            last = slot
+            if not isinstance(cast("Completion", slot).source, MemoryHolder):
+                return False
+    return True
 
 
 def would_overtake(route: Route) -> bool:

@@ -9,7 +9,7 @@ from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafterd.kv_service.deferred_reads import within_limit
+from rafterd.kv_service.deferred_reads import limit_short_strings, within_limit
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.outbound import OutboundBatch
@@ -101,7 +101,7 @@ def take_outcome(request: Request, outcome: BatchOutcome) -> None:
 
 def limit_results(request: Request, results: list[Any], start: int) -> None:
     """Defer the reads beyond a request's limit. `answer_in_pages` does so for long results."""
-    if request.limit is not None:
+    if request.limit is not None and not limit_short_strings(request, results):
         for at, result in enumerate(results):
             if not isinstance(result, LongResult):
                 results[at] = within_limit(request, result, start + at)

@@ -26,9 +26,9 @@ class ClientWait:
         self._is_in_vain = False
         self._application = 0  # found when needed, since each request may change it
 
-    def note_input(self) -> None:
+    def note_input(self, now_seconds: float) -> None:
         """Begin a wait."""
-        self._asked_seconds, self._is_in_vain, self._application = self._now_seconds(), False, 0
+        self._asked_seconds, self._is_in_vain, self._application = now_seconds, False, 0
 
     def note_progress(self) -> None:
         """Begin to wait for the next replies of a pipeline."""

@@ -25,7 +25,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from mypy_extensions import mypyc_attr
 
@@ -73,6 +73,8 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import FrontEnd
     from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 
+_NOT_YET: Final = 1e18
+
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class RespConnection(ClientConnection):
@@ -91,6 +93,7 @@ class RespConnection(ClientConnection):
         "_parser",
         "_reader",
         "_replies",
+        "_turns",
         "_wait",
         "departure",
         "restore",
@@ -118,6 +121,7 @@ class RespConnection(ClientConnection):
         self._blocking = BlockedCommand(dispatcher, replies, flow)
         self.departure = Departure(parser, replies, flow)
         self._flusher = ReplyFlusher(dispatcher, replies, flow, meter, self.departure)
+        self._turns = front_end.messages.turns
         self._wait = ClientWait(front_end.slices.now_seconds)
         self.is_checked = front_end.feature_level < FEATURE_LEVEL
         self.restore: Callable[[RespConnection], None] | None = None
@@ -226,10 +230,13 @@ class RespConnection(ClientConnection):
 
     def data_received(self, data: bytes) -> None:
         """Execute the commands that `data` completes."""
-        self._wait.note_input()
+        self._wait.note_input(_NOT_YET)
         if self.is_loading and not (self._replies.slots or self._flow.has_backlog):
             self.is_loading = False
         self._reader.receive(self, data)
+        self._wait.note_input(self._turns.now_seconds)  # dispatching has just read the clock
+        if self._flow.has_backlog or self._parser.is_mid_request:  # or perhaps not
+            self._wait.note_progress()
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection until its requests are answered."""
@@ -319,9 +326,10 @@ class RespConnection(ClientConnection):
             return
         replies, self.expected_bytes = self._replies, 0
         replies.count_completed(slot)
-        if len(replies.slots) > 1 or self.state.is_held:
+        count = len(replies.slots)
+        if count > 1 or self.state.is_held:
             self._wait.note_progress()
-        if replies.slots and replies.slots[0] is slot and not self._flow.is_blocked:
+        if count and replies.slots[0] is slot and not self._flow.is_blocked:
             self._flusher.schedule(self)
         else:
             show_commands(self, slot, monotonic())

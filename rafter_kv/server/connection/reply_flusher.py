@@ -60,7 +60,7 @@ class ReplyFlusher:
         self._is_flush_scheduled = False
         flow, slots, pushes = self._flow, self._replies.slots, self._replies.pushes
         transport = flow.transport
-        if transport is None or flow.is_blocked or not (slots or pushes is not None):
+        if transport is None or flow.is_blocked or (pushes is None and len(slots) == 0):
             return
         data = self._replies.encode(connection)
         if data:

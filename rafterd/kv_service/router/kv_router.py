@@ -25,7 +25,7 @@ from rafter_core.features import (
     SEARCH_PORTIONS_LEVEL,
 )
 from rafter_core.sessions.batch import Batch
-from rafter_core.sessions.completion import Completion, deliver, deliver_all
+from rafter_core.sessions.completion import Completion, deliver, deliver_all, deliver_lists
 from rafter_kv.data.machine.direct_requests import Awaited, Recall
 from rafter_kv.data.machine.steps import (
     NOT_STARTED,
@@ -498,7 +498,7 @@ class KvRouter(Router):
         elif outbound.is_unit and positions[-1] > positions[0]:
             deliver_all(slots[0], positions[0], results)
         else:
-            deliver(slots, positions, results)
+            deliver_lists(slots, positions, results)
         if again or outbound.granted_bytes:
             for slot in dict.fromkeys(slots):
                 if slot.waiting and isinstance(slot, ReplySlot):

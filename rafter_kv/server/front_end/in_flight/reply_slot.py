@@ -31,6 +31,8 @@ Combine: TypeAlias = Callable[[list[Result]], Result]
 PENDING: Final[str] = b"+PENDING".decode()
 """A placeholder for a reply that is delivered later. Compared by identity: a decoded string is
 never the same object as a literal."""
+_NO_REQUESTS: Final[list[list[bytes]]] = []
+"""Shared, since a slot gets a list of its own before any change."""
 UNLIMITED: Final = 1e9
 REPLY_LOST: Final = RequestOutcome(
     Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
@@ -144,7 +146,7 @@ class Replies(Completion):
         super().__init__(connection, count)
         self.connection = connection
         self.protocol = connection.protocol
-        self.times = [0] * count
+        self.times = [0] if count == 1 else [0] * count
         """The execution time of each command so far, in the ticks of `Stopwatch`.
 
         Whatever passes results on towards a client's slot passes these on first.
@@ -190,7 +192,8 @@ def charge_each(slots: list[Any], positions: list[int], times: list[int] | None)
         if sums is not None:
             ticks = times[at]
             if ticks:
-                sums[positions[at]] += ticks
+                position = positions[at]
+                sums[position] += ticks
 
 
 class ReplySlot(Replies):
@@ -233,7 +236,7 @@ class ReplySlot(Replies):
         self.began_seconds = 0.0
         self.command: bytes | None = b""
         self.commands: list[bytes] | None = None
-        self.requests: list[list[bytes]] = []
+        self.requests = _NO_REQUESTS
         self.script_calls: dict[int, bytes] | None = None
         """For MONITOR: by position, what a script has called. See REPORTS_CALLS."""
         self.database = 0
