@@ -21,6 +21,8 @@ _PAGE_IDS: Final = 1024
 _SHORT_IDS: Final = 256
 _BATCH_IDS: Final = 1 << 16
 _BATCH_MIN: Final = 8
+_UNUSED_MAX: Final = 512
+"""More unused words end a batch. One whose documents are replaced as they come never fills."""
 _POSTING_BYTES: Final = 3
 _DOCUMENT_BYTES: Final = 48
 
@@ -139,7 +141,7 @@ class TextColumn(WordColumn):
         self._store(number, ids)
         self._unposted[number] = None
         self._unposted_ids += len(ids)
-        if self._unposted_ids > _BATCH_IDS:
+        if self._unposted_ids > _BATCH_IDS or len(self._unused) > _UNUSED_MAX:
             yield from self.posting()
         if text.sort_value:
             self._sort_values += [b""] * (number + 1 - len(self._sort_values))

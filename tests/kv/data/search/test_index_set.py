@@ -162,6 +162,19 @@ def test_writes_cannot_outrun_the_indexing() -> None:
     assert len(follower.stale) == STALE_MAX
 
 
+def test_an_index_that_never_catches_up_forgets_the_words_of_replaced_documents() -> None:
+    store = indexed("t TEXT")
+    store.groups[0].run(*[f"HSET k{number} other x" for number in range(STALE_MAX)])
+    (follower,) = followers_of(store.groups[0].machine.databases.first)
+    sizes = []
+    for version in range(100):
+        store.write(f"HSET page t kept,{','.join(f'v{version:02}w{at}' for at in range(50))}")
+        sizes.append(follower.index.used_bytes)
+    assert max(sizes[50:]) < 1.1 * max(sizes[:50])
+    assert store.keys("kept v99w0") == ["page"]
+    assert store.keys("v98w0") == []
+
+
 def test_a_search_sees_writes_that_were_applied_while_another_is_suspended() -> None:
     store = three()
     (follower,) = followers_of(store.groups[0].machine.databases.first)
