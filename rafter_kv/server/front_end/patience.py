@@ -23,8 +23,8 @@ MEMORY_SECONDS: Final = 60.0
 _VOTES_MIN: Final = 5
 _VOTES_MAX: Final = 20
 _TOLERANCE: Final = 1.4
-_USABLE_SHARE: Final = 0.75
-"""The rest of a timeout is for the time in sockets, which the server does not see."""
+_USABLE_SHARE: Final = 0.6
+"""The rest of a timeout is for slow batches, and for the time in sockets, which nobody sees."""
 _APPLICATIONS_MAX: Final = 4096
 
 

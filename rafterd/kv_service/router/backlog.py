@@ -122,7 +122,9 @@ def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> No
                 verdicts[source] = source.gives_up_before(answer_seconds)
             is_chosen = verdicts.get(source, False) and not isinstance(slot, Gather)
         chosen.append(is_chosen)
-    route.queue.fail_chosen(chosen, OVERLOADED)
+    if True in verdicts.values():
+        pace.refused_seconds = answer_seconds
+        route.queue.fail_chosen(chosen, OVERLOADED)
 
 
 def _are_others(slots: list[Completion]) -> list[bool]:

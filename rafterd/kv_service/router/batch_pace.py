@@ -54,10 +54,12 @@ _FIRST_SHARES: Final = {name: _first_share(spec) for name, spec in DATA_COMMANDS
 class BatchPace:
     """The shares that one router has learned."""
 
-    __slots__ = ("_shares", "filled")
+    __slots__ = ("_shares", "filled", "refused_seconds")
 
     def __init__(self) -> None:
         self._shares: dict[bytes, float] = {}
+        self.refused_seconds = float("-inf")
+        """When a client was last about to give up. Batches are then as short as they can be."""
         self.filled = 0.0
         """The sum of the shares that `fitting` has last counted."""
 
@@ -96,7 +98,9 @@ class BatchPace:
         risen_seconds = (1.02 if is_loaded else 1.5) * route.idle_seconds + 1e-3
         route.idle_seconds = min(max(0.0, seconds - work_seconds), risen_seconds)
         target_seconds = WORK_SECONDS + _ROUND_TRIPS * route.idle_seconds
-        if work_seconds:
+        if now_seconds < self.refused_seconds + _LOAD_SECONDS:
+            target_seconds, is_loaded = max(WORK_SECONDS, route.idle_seconds), True
+        elif work_seconds:
             target_seconds += _QUEUE_PART * route.queue.waited_seconds
         target_seconds = min(target_seconds, _WORK_SECONDS_MAX)
         if outbound.named is not None and outbound.attempt == 1:
