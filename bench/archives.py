@@ -23,11 +23,11 @@ from bench.pages import add_update_option, grid, machine, publish
 from bench.transactions import cpu_time
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
-from rafter_kv.tools.backup.archive_check import open_restore_point
-from rafter_kv.tools.backup.archive_file import ArchiveReader, ChunkHeader
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-from rafter_kv.tools.backup.archive_source import ArchiveSource
-from rafter_kv.tools.backup.archiver import Archiver
+from rafter_kv.tools.archive.archive_check import open_restore_point
+from rafter_kv.tools.archive.archive_file import ArchiveReader, ChunkHeader
+from rafter_kv.tools.archive.archive_folder import ArchiveFolder
+from rafter_kv.tools.archive.archive_source import ArchiveSource
+from rafter_kv.tools.archive.archiver import Archiver
 from rafter_kv.tools.backup.blocks import unpacked
 from rafter_kv.tools.backup.file_store import file_store
 from tests.cluster.kit import HOST, Node, running_cluster

@@ -27,7 +27,8 @@ from rafter_kv.server.front_end.caching import tracked_keys
 from rafter_kv.server.front_end.in_flight import transaction
 from rafter_kv.server.script_effects import evaluator, script_run
 from rafter_kv.server.transactions import coordinator, cross_group, watching
-from rafter_kv.tools.backup import archive_table, backup_settings, s3_bucket
+from rafter_kv.tools.archive import archive_table
+from rafter_kv.tools.backup import backup_settings, s3_bucket
 from rafter_transport.express.limits import ExpressLimits
 from rafterd import rpc
 from rafterd.config.schema import Config

@@ -16,7 +16,7 @@ import msgspec
 
 from rafter_kv.server.commands.user_rules import with_passwords
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
-from rafter_kv.tools.backup.archive_table import ArchiveRecord
+from rafter_kv.tools.archive.archive_table import ArchiveRecord
 from rafterd.cluster_settings.files import Lines, NodeFiles, is_open
 
 DELETIONS_KEPT: Final = 1000

@@ -20,7 +20,7 @@ from rafter_kv.server.commands.user_rules import ListedUsers, RulesError, lines_
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.server.front_end.acl.user_list import EditUsers, Finish
 from rafter_kv.server.front_end.monitoring.command_watch import USE_USERS
-from rafter_kv.tools.backup.archive_table import ArchiveTable
+from rafter_kv.tools.archive.archive_table import ArchiveTable
 from rafter_transport.exchanger import Exchanger
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.messages import Publication

@@ -17,7 +17,7 @@ from rafter_core.features import (
 )
 from rafter_core.state_machine import Update
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.tools.backup.archive_table import RECOVERED, ArchiveRecord
+from rafter_kv.tools.archive.archive_table import RECOVERED, ArchiveRecord
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
 from rafter_storage.salvage import Salvaged

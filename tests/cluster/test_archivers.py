@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.tools.backup.archive_lease import name_of
+from rafter_kv.tools.archive.archive_lease import name_of
 from rafter_kv.tools.backup.file_store import LocalFolder
 from tests.cluster.backups import active_pid, archiver, cli
 from tests.cluster.growing import join, status

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.slots import slot_of
-from rafter_kv.tools.backup.archive_check import open_restore_point
+from rafter_kv.tools.archive.archive_check import open_restore_point
 from rafter_kv.tools.backup.backup_entries import snapshot_content
 from tests.cluster.backups import Archive
 from tests.cluster.filling import SNAPSHOT_OPTIONS, fill_all

@@ -14,8 +14,8 @@ import pytest
 
 from rafter_core.features import DRILLS_LEVEL
 from rafter_kv.data.state.databases import Databases
+from rafter_kv.tools.archive.retention import dated_name
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
-from rafter_kv.tools.backup.retention import dated_name
 from tests.cluster.backups import cli, fill
 from tests.cluster.kit import running_cluster
 from tests.cluster.workload import connect

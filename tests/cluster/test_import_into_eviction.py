@@ -6,8 +6,8 @@ import pytest
 
 from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.workload import connect
-from tests.kv.tools.backup.imports import AT_ONCE
 from tests.kv.tools.cli.kit import run
+from tests.kv.tools.importing.imports import AT_ONCE
 from tests.support.redis_server import running_redis
 
 

@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.tools.backup.importer import ARGUMENT_BYTES_MAX
+from rafter_kv.tools.importing.importer import ARGUMENT_BYTES_MAX
 from tests.cluster.backups import cli
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
 from tests.kv.data.rdb.contents import play
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.tools.backup.imports import AT_ONCE
 from tests.kv.tools.cli.kit import following
+from tests.kv.tools.importing.imports import AT_ONCE
 from tests.support.redis_server import RealRedis, running_redis
 from tests.support.tools import CURRENT_SERVERS, need, need_tool
 from tests.support.waiting import wait_for

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.tools.backup.importer import ImportCounts, Importer
+from rafter_kv.tools.importing.importer import ImportCounts, Importer
 from tests.cluster.growing import cli, peer_of, plain_node
 from tests.cluster.kit import PORTS_PER_NODE, Cluster, running_cluster
 from tests.cluster.status import cli_passes, status
 from tests.cluster.workload import connect
-from tests.kv.tools.backup.imports import client_of, entry
+from tests.kv.tools.importing.imports import client_of, entry
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 

@@ -17,8 +17,8 @@ from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import LATER, LIBRARY, call, contents, play
 from tests.kv.data.rdb.redis_values import ask
 from tests.kv.resp_server import RespServer
-from tests.kv.tools.backup.imports import AT_ONCE
 from tests.kv.tools.cli.kit import following, run
+from tests.kv.tools.importing.imports import AT_ONCE
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import RealRedis, running_redis
 from tests.support.tools import need_tool

@@ -26,8 +26,8 @@ EXEMPT = {
     "rafter_kv/data/legacy/": "frozen with feature level 1",
     "rafter_kv/data/commands/declare.py": "LEVEL_0_COMMANDS is frozen",
     "rafter_kv/data/commands/bitfields.py": "GET, SET and INCRBY are options of BITFIELD",
-    "rafter_kv/tools/backup/follower.py": "describes the replication stream of Redis",
-    "rafter_kv/tools/backup/propagated.py": "likewise",
+    "rafter_kv/tools/importing/follower.py": "describes the replication stream of Redis",
+    "rafter_kv/tools/importing/propagated.py": "likewise",
     "rafter_kv/client/": "the client does not load the server",
     "rafterd/sentinel/port.py": "the Sentinel port has its own commands",
 }

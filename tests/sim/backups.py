@@ -13,7 +13,7 @@ from typing import Any
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.tools.backup.backup_entries import snapshot_content
-from rafter_kv.tools.backup.import_commands import whole_key
+from rafter_kv.tools.importing.import_commands import whole_key
 from rafterd.multiraft.snapshot.service import SnapshotService
 from rafterd.testing.loops import EXECUTOR_SECONDS, SimLoop
 from rafterd.testing.world import NANOSECONDS, World

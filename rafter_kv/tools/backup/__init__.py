@@ -1,1 +1,1 @@
-"""Backups, point-in-time archives, import and export: formats, sources and storage."""
+"""Backups: their format, source and storage, and their export as RDB files."""

@@ -13,7 +13,7 @@ from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.values import HashData, Value
 from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.data.state.feed_set import Feed, FeedSet
-from rafter_kv.tools.backup.import_commands import Command, batches
+from rafter_kv.tools.importing.import_commands import Command, batches
 
 CREATION_MS_MAX: Final = 60_000
 """What expires within this time may be gone before its feed runs."""

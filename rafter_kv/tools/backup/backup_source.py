@@ -28,7 +28,7 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data.commands.images import PACKED_PREFIX, RELEASE_OFFSET
-from rafter_kv.tools.backup.all_groups import (
+from rafter_kv.tools.all_groups import (
     check_count,
     execute_together,
     incarnations,

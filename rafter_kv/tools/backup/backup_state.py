@@ -13,7 +13,7 @@ from rafter_kv.data.state.image_frames import FrameKind
 from rafter_kv.data.state.kinds.registry import BY_FRAME, STATE_KINDS
 from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.tools.backup.blocks import BackupError
-from rafter_kv.tools.backup.import_commands import batches
+from rafter_kv.tools.importing.import_commands import batches
 
 Commands: TypeAlias = list[tuple[bytes, ...]]
 Names: TypeAlias = dict[str, set[bytes]]

@@ -14,9 +14,9 @@ from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.values import StreamData, StreamEntry
 from rafter_kv.data.values.stream import ENTRY_BYTES
-from rafter_kv.tools.backup.eviction_check import wait_for_eviction
-from rafter_kv.tools.backup.importer import ImportCounts, Importer
-from rafter_kv.tools.backup.key_copies import ask, info_fields
+from rafter_kv.tools.importing.eviction_check import wait_for_eviction
+from rafter_kv.tools.importing.importer import ImportCounts, Importer
+from rafter_kv.tools.importing.key_copies import ask, info_fields
 
 _USABLE_SHARE: Final = 0.85
 """Of `maxmemory`. A running feed is trimmed at 90%."""

@@ -18,8 +18,8 @@ from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
 if TYPE_CHECKING:
-    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-    from rafter_kv.tools.backup.archiver import Written
+    from rafter_kv.tools.archive.archive_folder import ArchiveFolder
+    from rafter_kv.tools.archive.archiver import Written
 
 EVERY_SECONDS: Final = 10.0
 FULL_HOURS: Final = 24.0
@@ -118,10 +118,10 @@ def archive(
     stand by. A FOLDER of another cluster is refused. Restore with `rafter-cli restore FOLDER --to
     TIME`.
     """
-    from rafter_kv.tools.backup.archive_lease import ArchiveLease, NotHolder, name_of
-    from rafter_kv.tools.backup.archive_owner import ForeignArchive
-    from rafter_kv.tools.backup.archive_service import ArchiveService, Schedule
-    from rafter_kv.tools.backup.retention import prune_archive
+    from rafter_kv.tools.archive.archive_lease import ArchiveLease, NotHolder, name_of
+    from rafter_kv.tools.archive.archive_owner import ForeignArchive
+    from rafter_kv.tools.archive.archive_service import ArchiveService, Schedule
+    from rafter_kv.tools.archive.retention import prune_archive
 
     if forget:
         _forget(settings, name)
@@ -173,8 +173,8 @@ def _tell(message: str) -> None:
 
 
 def _forget(settings: Settings, name: str) -> None:
-    from rafter_kv.tools.backup.archive_lease import NotHolder, send_request
-    from rafter_kv.tools.backup.archive_table import LeaseRequest
+    from rafter_kv.tools.archive.archive_lease import NotHolder, send_request
+    from rafter_kv.tools.archive.archive_table import LeaseRequest
 
     if not (name.isascii() and name.isalnum()):
         raise click.UsageError("--forget takes the name of an archive: see rafter-cli status")

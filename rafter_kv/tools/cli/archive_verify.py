@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.archive_check import (
+from rafter_kv.tools.archive.archive_check import (
     ArchiveCheck,
     Flush,
     Stretch,
     cluster_spans,
     spans_text,
 )
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.archive.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.timestamps import exact_text
 from rafter_kv.tools.cli.opened_files import fail

@@ -77,10 +77,10 @@ def backup() -> None:
 @pass_settings
 def take(settings: Settings, name: str, keep: int | None) -> None:
     """Back up the whole cluster into FILE, or `-` for standard output."""
+    from rafter_kv.tools.archive.retention import prune_backups, unused_name
     from rafter_kv.tools.backup.backup_file import BackupWriter, Header
     from rafter_kv.tools.backup.backup_source import BackupSource
     from rafter_kv.tools.backup.blocks import BackupError
-    from rafter_kv.tools.backup.retention import prune_backups, unused_name
     from rafter_kv.version import RAFTER_VERSION
 
     if name == "-" and sys.stdout.isatty():
@@ -180,8 +180,8 @@ def list_folder(settings: Settings, name: str) -> None:
 
     It reads only the names of the files; `verify` and `drill` check them.
     """
-    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-    from rafter_kv.tools.backup.retention import dated_backups
+    from rafter_kv.tools.archive.archive_folder import ArchiveFolder
+    from rafter_kv.tools.archive.retention import dated_backups
 
     try:
         store = file_store(name)

@@ -28,8 +28,8 @@ def chosen_backup(name: str, to_ms: int | None = None, *, prefers_archive: bool 
     newer of the two. Its backups also cover the time before the archive begins. Names a chosen
     backup on standard error, and exits if there is none.
     """
-    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-    from rafter_kv.tools.backup.retention import dated_backups, exact_moment_ms, newest_of_clusters
+    from rafter_kv.tools.archive.archive_folder import ArchiveFolder
+    from rafter_kv.tools.archive.retention import dated_backups, exact_moment_ms, newest_of_clusters
 
     if not is_archive(name):
         if to_ms is not None:

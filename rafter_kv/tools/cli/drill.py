@@ -151,8 +151,8 @@ def _drill(
 
 def _restore_parts(name: str, to_ms: int | None, part_bytes: int) -> _Result:
     """Restore each part into a node of its own, and then read the source again to compare."""
+    from rafter_kv.tools.archive.backup_parts import parts_of
     from rafter_kv.tools.backup.backup_entries import Fingerprint
-    from rafter_kv.tools.backup.backup_parts import parts_of
     from rafter_kv.tools.cli.temporary_node import temporary_node
 
     expected, restored = Fingerprint(), Fingerprint()

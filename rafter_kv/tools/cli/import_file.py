@@ -21,8 +21,11 @@ from rafter_kv.data.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
 from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.eviction_check import EvictionCheck, eviction_check
-from rafter_kv.tools.backup.import_check import (
+from rafter_kv.tools.cli.import_progress import Progress, shown_progress
+from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
+from rafter_kv.tools.cli.options import BYTES, ENDPOINTS, Settings, pass_settings
+from rafter_kv.tools.importing.eviction_check import EvictionCheck, eviction_check
+from rafter_kv.tools.importing.import_check import (
     Dump,
     advise_standalone_mode,
     check_entries,
@@ -32,10 +35,7 @@ from rafter_kv.tools.backup.import_check import (
     refusal_of,
     unsupported_text,
 )
-from rafter_kv.tools.backup.importer import ImportCounts, Importer, load_libraries
-from rafter_kv.tools.cli.import_progress import Progress, shown_progress
-from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
-from rafter_kv.tools.cli.options import BYTES, ENDPOINTS, Settings, pass_settings
+from rafter_kv.tools.importing.importer import ImportCounts, Importer, load_libraries
 
 _DATABASE: Final = click.IntRange(0, (1 << 31) - 1)
 _NOT_LOCAL: Final = "the commands of an append-only file are read only from a named local file"
@@ -239,7 +239,7 @@ def _open_dump(
 
 def _open_append_only(name: str, choice: _Choice, files: ExitStack, may_skip: bool) -> Dump:
     # Imported here: it brings all data commands, which is slow.
-    from rafter_kv.tools.backup.append_only import AppendOnly, listed_files
+    from rafter_kv.tools.importing.append_only import AppendOnly, listed_files
 
     path = Path(name)
     paths = listed_files(path) if path.is_dir() or path.suffix == ".manifest" else [path]

@@ -16,10 +16,12 @@ from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.file_reader import INDEXES, NAMED_KEYS_MAX, Entry, RdbFile
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
-from rafter_kv.tools.backup.eviction_check import eviction_check
-from rafter_kv.tools.backup.exact_writer import ExactWriter
-from rafter_kv.tools.backup.follower import Follower
-from rafter_kv.tools.backup.import_check import (
+from rafter_kv.tools.cli.import_progress import shown_progress
+from rafter_kv.tools.cli.opened_files import fail
+from rafter_kv.tools.importing.eviction_check import eviction_check
+from rafter_kv.tools.importing.exact_writer import ExactWriter
+from rafter_kv.tools.importing.follower import Follower
+from rafter_kv.tools.importing.import_check import (
     DATABASES,
     INDEXES_LEFT_OUT,
     advise_standalone_mode,
@@ -27,12 +29,10 @@ from rafter_kv.tools.backup.import_check import (
     check_omissions,
     fault_text,
 )
-from rafter_kv.tools.backup.importer import Importer, load_libraries
-from rafter_kv.tools.backup.key_copies import ask, info_fields
-from rafter_kv.tools.backup.replica_link import History, ReplicaLink
-from rafter_kv.tools.backup.sync_file import read_sync_file
-from rafter_kv.tools.cli.import_progress import shown_progress
-from rafter_kv.tools.cli.opened_files import fail
+from rafter_kv.tools.importing.importer import Importer, load_libraries
+from rafter_kv.tools.importing.key_copies import ask, info_fields
+from rafter_kv.tools.importing.replica_link import History, ReplicaLink
+from rafter_kv.tools.importing.sync_file import read_sync_file
 
 LINE_SECONDS: Final = 2.0
 READY_LAG_SECONDS: Final = 2.0

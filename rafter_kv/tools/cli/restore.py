@@ -18,23 +18,23 @@ from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.backup_settings import restore_settings, restore_users
-from rafter_kv.tools.backup.eviction_check import eviction_check
 from rafter_kv.tools.backup.file_store import file_store
-from rafter_kv.tools.backup.import_check import DATABASES
-from rafter_kv.tools.backup.importer import Importer
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text, timestamp_text
 from rafter_kv.tools.cli.backup import verified
 from rafter_kv.tools.cli.chosen_backup import chosen_backup
 from rafter_kv.tools.cli.import_progress import Progress, shown_progress
 from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
 from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
+from rafter_kv.tools.importing.eviction_check import eviction_check
+from rafter_kv.tools.importing.import_check import DATABASES
+from rafter_kv.tools.importing.importer import Importer
 
 if TYPE_CHECKING:
     from rafter_kv.data.rdb.file_reader import Entry
     from rafter_kv.data.state.feed_set import FeedSet
-    from rafter_kv.tools.backup.archive_replay import RestorePoint
+    from rafter_kv.tools.archive.archive_replay import RestorePoint
+    from rafter_kv.tools.archive.backup_parts import BackupPart
     from rafter_kv.tools.backup.backup_file import BackupReader
-    from rafter_kv.tools.backup.backup_parts import BackupPart
     from rafter_kv.tools.backup.backup_state import Commands
     from rafter_kv.tools.backup.feed_streams import Trimmed
 
@@ -153,8 +153,8 @@ def opened_file(name: str) -> Iterator[tuple[Source, int | None]]:
 @contextmanager
 def opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[Source, int | None]]:
     """Open a restore point of an archive."""
-    from rafter_kv.tools.backup.archive_check import cluster_spans, open_restore_point, spans_text
-    from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+    from rafter_kv.tools.archive.archive_check import cluster_spans, open_restore_point, spans_text
+    from rafter_kv.tools.archive.archive_folder import ArchiveFolder
     from rafter_kv.tools.backup.blocks import BackupError
 
     try:

@@ -18,8 +18,8 @@ from typing import Final
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import Endpoint, RafterError, Unavailable
-from rafter_kv.tools.backup.exact_writer import patiently
-from rafter_kv.tools.backup.import_check import BYTES_MAX, KEY_BYTES_MAX
+from rafter_kv.tools.importing.exact_writer import patiently
+from rafter_kv.tools.importing.import_check import BYTES_MAX, KEY_BYTES_MAX
 
 _HOST: Final = "127.0.0.1"
 _TIMEOUT_SECONDS: Final = 60

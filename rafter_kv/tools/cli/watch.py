@@ -16,8 +16,8 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.output import escaped, json_value
 from rafter_kv.terminal.printing import complain
-from rafter_kv.tools.backup.exact_writer import patiently
 from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
+from rafter_kv.tools.importing.exact_writer import patiently
 
 TTL_SECONDS: Final = 30
 RENEWAL_SECONDS: Final = 3.0

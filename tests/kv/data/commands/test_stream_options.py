@@ -8,8 +8,8 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.rdb.payload import dump, load
 from rafter_kv.data.rdb.values import StreamData, before_redis_8
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.tools.backup.append_only import AppendOnly, listed_files
-from rafter_kv.tools.backup.import_commands import commands_of
+from rafter_kv.tools.importing.append_only import AppendOnly, listed_files
+from rafter_kv.tools.importing.import_commands import commands_of
 from tests.kv.data.commands.stream_kit import Group
 from tests.kv.data.rdb.contents import play
 from tests.kv.data.rdb.redis_values import ask

@@ -43,8 +43,8 @@ from rafter_kv.server.commands.command import all_categories, categories_of
 from rafter_kv.server.script_effects.overlay import AppliedState
 from rafter_kv.slot_table import initial_table
 from rafter_kv.tools.backup.backup_entries import SnapshotCounts, snapshot_content
-from rafter_kv.tools.backup.import_check import refusal_of
-from rafter_kv.tools.backup.import_commands import Command, commands_of, whole_key
+from rafter_kv.tools.importing.import_check import refusal_of
+from rafter_kv.tools.importing.import_commands import Command, commands_of, whole_key
 from tests.kv.data.slot_transfer.kit import Group, Move
 
 # A type that only these tests have ----------------------------------------------------------------

@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.tools.backup.archive_check import ArchiveCheck
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder
+from rafter_kv.tools.archive.archive_check import ArchiveCheck
+from rafter_kv.tools.archive.archive_folder import ArchiveFolder
 from rafter_kv.tools.backup.file_store import FileStore, file_store, is_folder
 from rafter_kv.tools.cli.opened_files import opened_output
 from tests.faults.proxy import Faults, Proxy
 from tests.kv.data.rdb.kit import rdb_file
-from tests.kv.tools.backup.archives import Bench, deny
+from tests.kv.tools.archive.archives import Bench, deny
 from tests.kv.tools.backup.backups import ClusterServer, images, put_backup, server
 from tests.kv.tools.backup.store_contract import check_completion, check_fencing, check_listing, put
 from tests.kv.tools.cli.kit import environment

@@ -25,8 +25,8 @@ from rafter_kv.data.slot_transfer.export import Export
 from rafter_kv.results import CommandError
 from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import slot_of
-from rafter_kv.tools.backup.archive_folder import ArchiveFolder
-from rafter_kv.tools.backup.archive_table import ArchiveTable
+from rafter_kv.tools.archive.archive_folder import ArchiveFolder
+from rafter_kv.tools.archive.archive_table import ArchiveTable
 from rafter_kv.tools.backup.backup_file import GroupSnapshot
 from rafter_kv.tools.backup.file_store import file_store
 from tests.kv.resp_server import RespServer, encode

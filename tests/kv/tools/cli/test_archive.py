@@ -6,7 +6,7 @@ import json
 import signal
 from pathlib import Path
 
-from tests.kv.tools.backup.archives import names_of_marks, restored
+from tests.kv.tools.archive.archives import names_of_marks, restored
 from tests.kv.tools.cli.kit import environment, run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
 from tests.support import warm

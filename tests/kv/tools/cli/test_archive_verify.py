@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.tools.backup.retention import dated_name
+from rafter_kv.tools.archive.retention import dated_name
 from rafter_kv.tools.backup.timestamps import Timestamp
-from tests.kv.tools.backup.archives import archiving, damage, names_of_marks, restored
+from tests.kv.tools.archive.archives import archiving, damage, names_of_marks, restored
 from tests.kv.tools.cli.kit import run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
 

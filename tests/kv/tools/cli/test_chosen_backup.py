@@ -5,10 +5,10 @@ from pathlib import Path
 import click
 import pytest
 
-from rafter_kv.tools.backup.archive_folder import chunk_name, copy_name
+from rafter_kv.tools.archive.archive_folder import chunk_name, copy_name
+from rafter_kv.tools.archive.retention import dated_name
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.tools.backup.file_store import file_store
-from rafter_kv.tools.backup.retention import dated_name
 from rafter_kv.tools.cli.chosen_backup import chosen_backup
 from tests.kv.tools.backup.backups import put_backup
 

@@ -7,8 +7,8 @@ import pytest
 from tests.cluster.manual import ROOT
 from tests.kv.data.rdb.contents import contents, play
 from tests.kv.data.rdb.redis_values import ask
-from tests.kv.tools.backup.imports import AT_ONCE
 from tests.kv.tools.cli.kit import following, run
+from tests.kv.tools.importing.imports import AT_ONCE
 from tests.support.redis_server import running_redis
 from tests.support.tools import need_tool
 from tests.support.waiting import wait_for

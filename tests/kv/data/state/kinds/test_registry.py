@@ -33,7 +33,7 @@ from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.results import finish
 from rafter_kv.slot_table import initial_table
-from rafter_kv.tools.backup.archive_check import open_restore_point
+from rafter_kv.tools.archive.archive_check import open_restore_point
 from rafter_kv.tools.backup.backup_entries import Fingerprint, SnapshotCounts
 from rafter_kv.tools.backup.backup_file import BackupReader, BackupWriter, Header, Totals
 from rafter_kv.tools.cli.restore import Restoring, Source
@@ -42,7 +42,7 @@ from tests.daemon.recovery.migrated_logs import FOUNDING, applied, holding, logs
 from tests.kv.data.slot_transfer.kit import HALF, Group, Move
 from tests.kv.data.state.kinds.kit import RULES, knowing_rules
 from tests.kv.resp_server import RespServer, encode
-from tests.kv.tools.backup.archives import archiving
+from tests.kv.tools.archive.archives import archiving
 from tests.kv.tools.backup.backups import ClusterServer
 from tests.kv.tools.cli.kit import run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened

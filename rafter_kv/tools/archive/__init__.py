@@ -1,0 +1,1 @@
+"""Point-in-time archives, and what treats their restore points and backups alike."""

@@ -1,0 +1,361 @@
+"""Sends the keys of a file to a cluster, in pipelines over several connections.
+
+Each key is created by one idempotent command, so an import survives leader changes and can be
+restarted. A large value is built under a temporary key and then renamed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Final, Self
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import (
+    RafterError,
+    ServerError,
+    Unavailable,
+    UnknownOutcome,
+)
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value, before_redis_8
+from rafter_kv.data.types.registry import BY_CLASS
+from rafter_kv.tools.importing.import_commands import (
+    BATCH_BYTES_MAX,
+    BATCH_COMMANDS_MAX,
+    Command,
+    batches,
+    commands_of,
+    for_key,
+    name_beside,
+    whole_key,
+)
+from rafter_kv.tools.importing.spreading import Spreading
+
+CONNECTIONS: Final = 4
+ARGUMENT_BYTES_MAX: Final = 4 << 20
+"""Longer strings and payloads are sent in parts: older servers take 8 MiB by default."""
+PATIENCE_SECONDS: Final = 60.0
+"""How long an import may make no progress. An election takes a few seconds."""
+_PAUSE_SECONDS: Final = 0.2
+
+FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
+"""Errors that every further key would also get."""
+_FAILURES_MAX: Final = 10
+_KEY_BYTES: Final = 16
+"""The least memory that a key takes beyond its name and value."""
+
+
+@dataclass
+class ImportCounts:
+    """The number of keys by outcome."""
+
+    imported: int = 0
+    existing: int = 0
+    """Left as they are."""
+    failed: int = 0
+    failures: list[tuple[bytes, str]] = field(default_factory=list)
+    """The first keys that failed, and why."""
+
+    def fail(self, key: bytes, reason: str) -> None:
+        self.failed += 1
+        if len(self.failures) < _FAILURES_MAX:
+            self.failures.append((key, reason))
+
+    def add(self, other: ImportCounts) -> None:
+        self.imported += other.imported
+        self.existing += other.existing
+        self.failed += other.failed
+        self.failures += other.failures[: _FAILURES_MAX - len(self.failures)]
+
+
+@dataclass
+class _Batch:
+    database: int
+    keys: list[bytes] = field(default_factory=list)
+    commands: list[Command] = field(default_factory=list)
+    size_bytes: int = 0
+
+
+class _Sender:
+    """One connection to each database; used by one thread at a time."""
+
+    def __init__(self, connect: Callable[[int], Client], stopping: threading.Event) -> None:
+        self._connect = connect
+        self._stopping = stopping
+        self._clients: dict[int, Client] = {}
+        self._spreading = Spreading(stopping)
+
+    def client(self, database: int) -> Client:
+        if database not in self._clients:
+            self._clients[database] = self._connect(database)
+        return self._clients[database]
+
+    def close(self) -> None:
+        for client in self._clients.values():
+            client.close()
+
+    def send(self, batch: _Batch) -> ImportCounts:
+        """Create the keys of a batch, retrying commands whose outcome is unknown.
+
+        Raises RafterError after PATIENCE_SECONDS without progress, and for FOR_ALL_KEYS. Keys
+        that lack memory are retried for as long as the cluster is making space.
+        """
+        outcome = ImportCounts()
+        client = self.client(batch.database)
+        left = list(zip(batch.keys, batch.commands, strict=True))
+        end = time.monotonic() + PATIENCE_SECONDS
+        while left:
+            failure: RafterError | None = None
+            unsettled = left
+            try:
+                replies = client.call_many([command for _, command in left])
+            except (Unavailable, UnknownOutcome) as error:
+                failure = error
+            else:
+                unsettled = []
+                has_space = any(map(_lacks_memory, replies)) and self._spreading.after_refusal(
+                    client
+                )
+                for (key, command), reply in zip(left, replies, strict=True):
+                    if isinstance(reply, RafterError) and is_to_be_repeated(reply):
+                        failure = reply
+                        unsettled.append((key, command))
+                    elif has_space and _lacks_memory(reply):
+                        end = time.monotonic() + PATIENCE_SECONDS
+                        unsettled.append((key, command))
+                    else:
+                        _settle(outcome, key, reply)
+            if len(unsettled) < len(left):
+                end = time.monotonic() + PATIENCE_SECONDS
+            left = unsettled
+            if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
+                raise failure
+        self._spreading.after_writing(client, batch.size_bytes + _KEY_BYTES * len(batch.keys))
+        return outcome
+
+    def execute(self, client: Client, commands: Iterable[Command]) -> None:
+        """Execute commands in their order; raise the first error."""
+        for batch in batches(commands):
+            left = [*batch]
+            while left:
+                replies = client.call_many(left)
+                errors = [reply for reply in replies if isinstance(reply, RafterError)]
+                done = len(left) - len(errors)
+                # Only the end of a pipeline can be sent again without changing the order.
+                is_cut_short = all(map(_lacks_memory, replies[done:]))
+                if errors and not (is_cut_short and self._spreading.after_refusal(client)):
+                    raise errors[0]
+                left = left[done:]
+            size_bytes = sum(
+                len(text) for each in batch for text in each if isinstance(text, bytes)
+            )
+            self._spreading.after_writing(client, size_bytes)
+
+
+def _lacks_memory(reply: object) -> bool:
+    return isinstance(reply, ServerError) and reply.code == "OOM"
+
+
+def is_to_be_repeated(error: RafterError) -> bool:
+    """Return whether an error is temporary, so that the command should be retried."""
+    if isinstance(error, ServerError):
+        return error.code == "BUSY"
+    return isinstance(error, Unavailable | UnknownOutcome)
+
+
+def _settle(outcome: ImportCounts, key: bytes, reply: object) -> None:
+    """Count a key by the reply to SET, RESTORE or RENAMENX."""
+    if isinstance(reply, ServerError):
+        if reply.code in FOR_ALL_KEYS:
+            raise reply
+        if reply.code != "BUSYKEY":
+            outcome.fail(key, reply.message)
+            return
+        outcome.existing += 1
+    elif reply is None or reply == 0:
+        outcome.existing += 1
+    else:
+        outcome.imported += 1
+
+
+class Importer:
+    """A context manager that sends entries in the background as they are added.
+
+    `connect` returns a new client for a database. Errors of earlier entries may be raised by any
+    later call: RafterError when the import cannot go on. `outcome` is complete after `finish`.
+    """
+
+    def __init__(self, connect: Callable[[int], Client], *, replace: bool) -> None:
+        self.outcome = ImportCounts()
+        self._replace = replace
+        self._stopping = threading.Event()
+        self._pool = ThreadPoolExecutor(CONNECTIONS)
+        self._senders = [_Sender(connect, self._stopping) for _ in range(CONNECTIONS)]
+        # Idle workers, each with the outcome of its last batch.
+        self._free: queue.SimpleQueue[tuple[_Sender, ImportCounts | BaseException]] = (
+            queue.SimpleQueue()
+        )
+        for sender in self._senders:
+            self._free.put((sender, ImportCounts()))
+        self._batch = _Batch(0)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stopping.set()
+        self._pool.shutdown()
+        for sender in self._senders:
+            sender.close()
+
+    def add(self, entry: Entry, database: int) -> None:
+        """Queue an entry, consuming all its chunks."""
+        second = next(entry.more, None)
+        if second is not None:
+            self._import_parts(entry, database, chain((entry.value, second), entry.more))
+            return
+        command = whole_key(entry.key, entry.value, entry.expires_ms, self._replace)
+        if max(len(text) for text in command if isinstance(text, bytes)) > ARGUMENT_BYTES_MAX:
+            self._import_parts(entry, database, iter((entry.value,)))
+            return
+        batch = self._batch
+        if batch.database != database:
+            self._send_batch()
+            batch = self._batch = _Batch(database)
+        batch.keys.append(entry.key)
+        batch.commands.append(for_key(entry.key, command))
+        batch.size_bytes += sum(len(text) for text in command if isinstance(text, bytes))
+        if len(batch.keys) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
+            self._send_batch()
+
+    def finish(self) -> None:
+        """Wait until all entries have been sent and answered."""
+        self._send_batch()
+        for _ in self._senders:
+            self._take_sender()
+
+    def _send_batch(self) -> None:
+        batch, self._batch = self._batch, _Batch(self._batch.database)
+        if batch.keys:
+            self._pool.submit(self._run, self._take_sender(), batch)
+
+    def _take_sender(self) -> _Sender:
+        """Wait for an idle sender, and count its results."""
+        sender, result = self._free.get()
+        if isinstance(result, BaseException):
+            self._free.put((sender, ImportCounts()))
+            raise result
+        self.outcome.add(result)
+        return sender
+
+    def _run(self, sender: _Sender, batch: _Batch) -> None:
+        result: ImportCounts | BaseException
+        try:
+            result = sender.send(batch)
+        except BaseException as error:  # noqa: BLE001 - raised in the thread that waits for it
+            result = error
+        self._free.put((sender, result))
+
+    def _import_parts(self, entry: Entry, database: int, parts: Iterator[Value]) -> None:
+        sender = self._take_sender()
+        outcome = ImportCounts()
+        try:
+            reply = _build(sender, database, entry, parts, self._replace)
+            _settle(outcome, entry.key, reply)
+        except (Unavailable, UnknownOutcome) as error:
+            # Parts cannot be repeated: a list would have them twice.
+            outcome.fail(entry.key, f"{error}; run the import again")
+        finally:
+            self._free.put((sender, outcome))
+
+
+def _build(
+    sender: _Sender, database: int, entry: Entry, parts: Iterator[Value], replace: bool
+) -> object:
+    """Build a large value under a temporary key and rename it; return the last reply."""
+    client, key = sender.client(database), entry.key
+    name = name_beside(key)
+
+    def call(*command: bytes | str | int, read_only: bool = False) -> object:
+        return client.call(*for_key(name, command), read_only=read_only)
+
+    if not replace and call(b"EXISTS", key):
+        return None
+    data_type, expected = BY_CLASS[type(entry.value)], 0
+
+    def counted(part: Value) -> Value:
+        nonlocal expected
+        expected += data_type.length(part) - len(
+            part.deadlines if isinstance(part, HashData) else ()
+        )
+        return fitted(client, part)
+
+    parts = map(counted, parts)
+    try:
+        call(b"DEL", name)
+        is_one_sequence = isinstance(entry.value, StreamData | JsonData)
+        for some in [parts] if is_one_sequence else (iter([part]) for part in parts):
+            sender.execute(client, (for_key(name, each) for each in commands_of(name, some)))
+        length = call(*data_type.length_command.split(), name, read_only=True)
+        # A document is written at once, and may be stored as a shorter text.
+        if isinstance(length, int) and length < (
+            1 if isinstance(entry.value, JsonData) else expected
+        ):
+            raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
+        if entry.expires_ms is not None:
+            call(b"PEXPIREAT", name, entry.expires_ms)
+        reply = call(b"RENAME" if replace else b"RENAMENX", name, key)
+        if reply == 0:
+            call(b"DEL", name)
+        return reply
+    except RafterError as error:
+        with contextlib.suppress(RafterError):
+            call(b"DEL", name)
+        if type(error) is ServerError:
+            may_expire = entry.expires_ms or (
+                isinstance(entry.value, HashData) and entry.value.deadlines
+            )
+            return b"OK" if may_expire and error.message == "ERR no such key" else error
+        raise
+
+
+def has_stream_options(client: Client) -> bool:
+    """Return whether a cluster has the stream commands of feature level 4."""
+    try:
+        client.call(
+            b"XCFGSET", b"rafter-cli-import:none", read_only=True
+        )  # without options, it only fails
+    except ServerError as error:
+        return error.message == "ERR no such key"
+    return True
+
+
+def fitted(client: Client, value: Value) -> Value:
+    """Return a value without the state that a cluster below feature level 4 cannot hold."""
+    older = before_redis_8(value)
+    return value if older is value or has_stream_options(client) else older
+
+
+def load_libraries(
+    connect: Callable[[int], Client], sources: Sequence[bytes], *, replace: bool
+) -> int:
+    """Load function libraries; return how many, without those that exist. Raises RafterError."""
+    count = 0
+    with connect(0) as client:
+        for source in sources:
+            try:
+                client.call(b"FUNCTION", b"LOAD", *([b"REPLACE"] if replace else []), source)
+                count += 1
+            except ServerError as error:
+                if not re.fullmatch("ERR Library .* already exists", error.message):
+                    first_line = source[:100].partition(b"\n")[0].decode(errors="replace")
+                    raise ServerError(f"{error.message} (loading {first_line})") from error
+    return count

@@ -1,0 +1,147 @@
+"""Read keys from a live Redis and from a cluster, and compare them whatever their encodings."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError, ServerError, Unavailable
+from rafter_kv.data.rdb.modules import is_binary_document
+from rafter_kv.data.rdb.payload import dump, load
+from rafter_kv.data.rdb.values import JsonData
+from rafter_kv.data.types.registry import BY_CLASS
+from rafter_kv.tools.all_groups import milliseconds
+from rafter_kv.tools.importing.exact_writer import checked, patiently
+from rafter_kv.tools.importing.import_commands import Command
+
+TOLERANCE_MS: Final = 1000
+"""Deadlines may differ by this much, and what expires this soon counts as gone."""
+_POSITION: Final = (b"INFO", b"replication")
+_READS_MAX: Final = 10
+
+
+class Copy(NamedTuple):
+    """A key: its DUMP, or None if it does not exist, and its deadline as Unix time."""
+
+    payload: bytes | None
+    expires_ms: int | None
+
+
+def ask(client: Client, *commands: Command) -> list[Any]:
+    """Return the replies to commands that may be repeated. Raises RafterError."""
+    return patiently(lambda: checked(client.call_many(commands)))
+
+
+def info_fields(text: bytes) -> dict[bytes, bytes]:
+    """Parse a reply to INFO."""
+    return dict(line.partition(b":")[::2] for line in text.splitlines())
+
+
+def expiry_command(client: Client) -> bytes:
+    """Return the most exact command for deadlines that a server has."""
+    version = info_fields(ask(client, [b"INFO", b"server"])[0])[b"redis_version"]
+    return b"PEXPIRETIME" if int(version.partition(b".")[0]) >= 7 else b"PTTL"
+
+
+def read_source(
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes
+) -> tuple[bytes, int, list[Copy]]:
+    """Return a replication ID, an offset, and the keys as they are at exactly that offset.
+
+    A source that is out of memory may return only the first keys, but at least one. JSON documents
+    in a binary encoding are returned as text, for which all keys are read again.
+    """
+    documents: set[bytes] = set()
+    failure: RafterError = Unavailable("keys of the source keep changing their types")
+    for _ in range(_READS_MAX):
+        try:
+            identity, offset, copies = _read_at_once(client, database, keys, expiry, documents)
+        except ServerError as error:
+            if not documents:
+                raise
+            documents, failure = set(), error  # one of them may have become another type
+            continue
+        pairs = zip(keys, copies, strict=False)
+        binary = {key for key, copy in pairs if is_binary_document(copy.payload or b"")}
+        if not binary:
+            return identity, offset, copies
+        documents |= binary
+    raise failure
+
+
+def _read_at_once(
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes, documents: Container[bytes]
+) -> tuple[bytes, int, list[Copy]]:
+    reads: list[Command] = [_POSITION, [b"TIME"], *_reads(keys, expiry, documents)]
+    try:
+        replies = ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
+    except ServerError as error:
+        if error.code != "OOM":
+            raise
+        replies = _read_between_writes(client, database, keys, expiry, documents)
+    checked(replies)
+    fields = info_fields(replies[0])
+    copies = _copies(replies[2:], milliseconds(*replies[1]) if expiry == b"PTTL" else 0)
+    for at, copy in enumerate(copies):
+        if copy.payload is not None and keys[at] in documents:
+            copies[at] = Copy(dump(JsonData(copy.payload)), copy.expires_ms)
+    return fields[b"master_replid"], int(fields[b"master_repl_offset"]), copies
+
+
+def _read_between_writes(
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes, documents: Container[bytes]
+) -> list[Any]:
+    """Read without MULTI, in which Redis refuses even reads at `maxmemory`.
+
+    A pipeline is as good if the offset is the same at both ends. Redis runs a short one at once.
+    """
+    while True:
+        reads = _reads(keys, expiry, documents)
+        _, *replies, after = ask(
+            client, [b"SELECT", database], _POSITION, [b"TIME"], *reads, _POSITION
+        )
+        if len({info_fields(each)[b"master_repl_offset"] for each in (replies[0], after)}) == 1:
+            return replies
+        if len(keys) <= 1:
+            raise Unavailable("the source is at maxmemory, and changes during every read")
+        keys = keys[: len(keys) // 2]
+
+
+def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Copy]:
+    """Read keys from the target. They must not be written meanwhile."""
+    return _copies(ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:], 0)
+
+
+def _reads(keys: Sequence[bytes], expiry: bytes, documents: Container[bytes] = ()) -> list[Command]:
+    reads: list[Command] = []
+    for key in keys:
+        reads += [b"JSON.GET", key, b"."] if key in documents else [b"DUMP", key], [expiry, key]
+    return reads
+
+
+def _copies(replies: list[Any], base_ms: int) -> list[Copy]:
+    return [
+        Copy(None if ms == -2 else payload, None if ms < 0 else base_ms + ms)
+        for payload, ms in zip(replies[::2], replies[1::2], strict=True)
+    ]
+
+
+def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
+    """Return whether two copies are the same to an application. Raises RdbError."""
+    is_timely = abs((one.expires_ms or 0) - (other.expires_ms or 0)) <= TOLERANCE_MS
+    if is_timely and (one.payload or b"")[:-10] == (other.payload or b"")[:-10]:
+        return True  # but for the version in the footer
+    first, second = (_content(copy, now_ms + TOLERANCE_MS) for copy in (one, other))
+    return first == second and (is_timely or first is None)
+
+
+def _content(copy: Copy, at_ms: int) -> object:
+    if copy.payload is None or (copy.expires_ms is not None and copy.expires_ms <= at_ms):
+        return None
+    value = load(copy.payload)
+    data_type = BY_CLASS[type(value)]
+    records = {*map(msgspec.msgpack.encode, data_type.content(iter([value]), at_ms))}
+    return (data_type.name, records) if records else None
