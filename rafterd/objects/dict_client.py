@@ -62,7 +62,7 @@ class DictClient(Generic[V]):
         self.link = link
         self.timeout = timeout
         self.contention = Contention()
-        self._values = Values(values, link.has_older_peers)
+        self._values = Values(values, link.has_older_readers)
         self._others: dict[object, DictClient[Any]] = {}
 
     def of(self, values: type[W]) -> DictClient[W]:

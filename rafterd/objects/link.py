@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import inspect
 import math
 import time
@@ -24,7 +23,6 @@ from rafterd.library.api.sync import SyncGroup
 from rafterd.objects.errors import InvalidArgument, Unsupported
 from rafterd.objects.machine import TICK
 from rafterd.objects.methods import Method
-from rafterd.objects.offers import read_offers
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -47,12 +45,6 @@ def finish(coroutine: Coroutine[Any, Any, R]) -> R:
     except StopIteration as end:
         return cast("R", end.value)
     raise AssertionError("a blocking link never suspends")
-
-
-@functools.lru_cache(maxsize=16)
-def _is_older(program: bytes) -> bool:
-    offers = read_offers(program).values()
-    return not any(each.details and each.details.reads_stored_models for each in offers)
 
 
 class Deadline:
@@ -85,11 +77,15 @@ class Link:
         self._timeout = timeout
         self._stale = stale
 
-    def has_older_peers(self) -> bool:
-        """Tell whether a replica may run 0.6.0 or earlier. A socket's client cannot know."""
+    def has_older_readers(self) -> bool:
+        """Tell whether a program with 0.6.0 or earlier may read what is written now."""
         group = self.group._group if isinstance(self.group, SyncGroup) else self.group
-        programs = group._peer_programs() if isinstance(group, Group) else []
-        return programs is None or any(map(_is_older, programs))
+        if isinstance(group, ClientGroup) and not group._client._has_connected:
+            with contextlib.suppress(GroupError):  # connecting is enough
+                group.read("version", stale=True, timeout=0)
+        if isinstance(group, RemoteGroup):
+            return group._client._has_older_readers is not False
+        return isinstance(group, Group) and group._has_older_readers()
 
     def may_pass(self, error: GroupError) -> bool:
         """Tell whether a call has only lacked an answer, so that a wait should continue."""

@@ -26,8 +26,6 @@ class Details(msgspec.Struct):
     """Whether it has the rules of feature level 6. The ready types do not need them."""
     ignores_results: bool = False
     """The same for feature level 7."""
-    reads_stored_models: bool = False
-    """Whether its clients get `model_fields_set` from the JSON of `stored_models`."""
 
 
 class Offer(NamedTuple):
@@ -50,12 +48,7 @@ def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str]) -> by
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
         is_class = not each.is_ready_type
         details[number] = Details(
-            layout_hash(each.layout),
-            each.code,
-            sorted(harmless),
-            is_class,
-            is_class,
-            reads_stored_models=True,
+            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class
         )
     return encode(offers | {_DETAILS: (0, [msgspec.json.encode(details).decode()])})
 

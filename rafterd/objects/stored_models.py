@@ -4,7 +4,8 @@ An ordinary model is a msgpack `str` with its JSON. Trailing whitespace has one 
 key of that JSON, a tab if the field was not set.
 
 If JSON would lose something, the model has the exact form of `models`, which clients with 0.6.0
-need. Its *notes* have the JSON to validate, and the *patches* that restore the rest.
+need. Its *notes* have the JSON to validate, and the *patches* that restore the rest. If that JSON
+is the one before the image, they have only its trailing whitespace.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ def store_model(model: Any) -> object:
         if not patches and _is_enough(model, text):
             form = text
         elif not any(_patches(model, _patched(twin, patches), [], is_patched=True)):
-            exact = encode_model(twin, notes=(text, patches))
+            exact = _with_notes(twin, text, patches)
             form = None if isinstance(exact, str) else exact
     _refuse(model, errors, patches)
     return form
@@ -108,11 +109,17 @@ def _is_enough(model: Any, text: str) -> bool:
 
 
 def with_image(cls: Any, form: object) -> object:
-    """Return a result of `store_model` in a form from which 0.6.0 gets `model_fields_set`."""
-    if not (isinstance(form, str) and form.endswith("\t")):
+    """Return a result of `store_model` in a form that 0.6.0 reads as it does its own."""
+    if not (isinstance(form, str) and is_model(cls)):
         return form
-    exact = encode_model(load_model(cls, form), notes=(form, []))
-    return exact if isinstance(exact, bytes) else form
+    return _with_notes(load_model(cls, form), form, [])
+
+
+def _with_notes(model: Any, text: str, patches: list[_Patch]) -> object:
+    with contextlib.suppress(ValueError):
+        if text.rstrip() == (own := to_json(model, warnings=False)):
+            text = text.removeprefix(own)
+    return encode_model(model, notes=(text, patches))
 
 
 def _refuse(model: Any, errors: list[Any], patches: list[_Patch]) -> None:
@@ -232,7 +239,8 @@ def load_model(cls: Any, form: Any) -> Any:
     text, image = open_form(cls, form)
     patches = []
     if image and isinstance(image[0], list):
-        (text, patches), image = image[0], None
+        (noted, patches), image = image[0], None
+        text = noted if noted.strip() else text + noted
     try:
         valid = _validated(cls, text)
     except Exception:  # noqa: BLE001 - a validator may raise anything for its own output

@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 from rafterd.objects.dict_client import DictClient, Listing, check_ttl
 from rafterd.objects.dict_commits import Check, DictState2, Outcome, Receipt, Write, check_limits
 from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument
-from rafterd.objects.link import Deadline, finish
+from rafterd.objects.link import Deadline, Link, finish
 from rafterd.objects.values import Values
 
 V = TypeVar("V")
@@ -100,12 +100,13 @@ def _write_of(client: DictClient[V], write: object) -> Write:
 class Idempotency:
     """An optional idempotency key, with the type of its result. Raises InvalidArgument."""
 
-    def __init__(self, key: str | None, ttl: float, returns: Any = None) -> None:
+    def __init__(self, link: Link, key: str | None, ttl: float, returns: Any = None) -> None:
         if key == "":
             raise InvalidArgument("the idempotency key is empty: pass None for no key")
         self.key = key
         self._ttl = ttl
-        self._results = _PLAIN if returns is None or key is None else Values(returns)
+        is_plain = returns is None or key is None
+        self._results = _PLAIN if is_plain else Values(returns, link.has_older_readers)
 
     def receipt(self, result: object) -> Receipt | None:
         """Encode a result. Raises InvalidArgument if a retry would get another."""

@@ -132,10 +132,8 @@ class Group:
             return GroupStatus(self.number, "stopped", {}, failure=self._life.end)
         return runtime.status(self.number)
 
-    def _peer_programs(self) -> list[bytes] | None:
-        """Return the programs of the other replicas, or None if unknown. Any thread may call it."""
-        found = self._node.runtime.gossip.peer_programs(self.number)
-        return found if len(self._node.config.peers) > 1 else found or []
+    def _has_older_readers(self) -> bool:
+        return self._node.runtime.older_readers.may_exist()
 
     def _check_life(self) -> None:
         if self._life.end:

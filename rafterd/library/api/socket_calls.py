@@ -55,6 +55,8 @@ class Connections:
         self._idle_max = idle_max
         self._has_connected = False
         self._has_lineages = False
+        self._has_older_readers: bool | None = None
+        """What the node has said last; None if it is itself older, or has not answered yet."""
 
     def close(self) -> None:
         """Close the idle connections."""
@@ -68,6 +70,7 @@ class Connections:
 
     def _greeted(self, reply: list[Any]) -> None:
         self._has_lineages, self._has_connected = value_in(reply, None) == LINEAGES, True
+        self._has_older_readers = reply[2] if reply[2:] else None
 
     def _keep(self, connection: socket.socket) -> None:
         if len(self._idle) < self._idle_max:
@@ -139,7 +142,8 @@ class Sending:
         if "timeout" in arguments:
             arguments["timeout"] = self.left_seconds
         if group is not None and self._client._has_lineages:
-            return frame(self._name, group.number, arguments, group._lineage)
+            mark = () if self._client._has_older_readers is None else (True,)
+            return frame(self._name, group.number, arguments, group._lineage, *mark)
         return frame(self._name, 0 if group is None else group.number, arguments)
 
     def pause_after(self, error: BaseException, connection: socket.socket, is_new: bool) -> float:
@@ -179,11 +183,13 @@ class Sending:
 
 def value_in(reply: list[Any], group: RemoteGroup | None) -> Any:  # noqa: ANN401
     """Return the value of a reply, and tie the handle to the group that has answered."""
-    error, value, *lineage = reply
+    error, value, *more = reply
     if error:
         raise error_of(error, value)
-    if group is not None and lineage:
-        group._lineage = group._lineage or lineage[0]
+    if group is not None and more:
+        group._lineage = group._lineage or more[0]
+        if more[1:]:
+            group._client._has_older_readers = more[1]
     return value
 
 

@@ -52,6 +52,7 @@ class _News(msgspec.Struct):
     nodes: dict[int, Trust]
     addresses: dict[int, tuple[str, int]]
     groups: dict[int, Report]
+    older_day: int | None = None
 
 
 class CatalogNews(AdminMessage, tag="catalog", forbid_unknown_fields=True):
@@ -78,6 +79,8 @@ class Gossip:
         self.outcomes: dict[int, int | None] = {}
         self.results: dict[int, tuple[int, int]] = {}
         self.programs: dict[int, bytes] = {}
+        self.older_days: dict[int, int | None] = {}
+        """The `Catalog.older_day` of each peer that has sent news."""
         self._leading: dict[int, int] = {}
         self._host = host
         self._hello = hello
@@ -114,6 +117,13 @@ class Gossip:
             self._changes += 1
             self._unstored.add(group)
             self.announce([group])
+
+    def raise_older_day(self, day: int) -> None:
+        """Advance `Catalog.older_day` on all nodes."""
+        if day > (self.catalog.older_day or 0):
+            self.catalog.older_day = day
+            self._changes += 1
+            self.announce(())
 
     async def save(self) -> None:
         """Make all changes so far durable; concurrent calls share a write. Raises StorageError."""
@@ -259,12 +269,6 @@ class Gossip:
         """Return the last report of each peer that has the group."""
         return {node: groups[group] for node, groups in self._reports.items() if group in groups}
 
-    def peer_programs(self, group: int) -> list[bytes] | None:
-        """Return the programs of connected peers, or None before any news. It is thread-safe."""
-        peers = self._reports.copy()
-        reports = [groups.get(group) for node, groups in peers.items() if self.is_up(node)]
-        return [each.program for each in reports if each and each.program] if peers else None
-
     def records(self, group: int) -> dict[int, GroupRecord]:
         """Return the last reported record of each peer that has one."""
         reports = self._reports.items()
@@ -300,6 +304,8 @@ class Gossip:
 
     def _on_news(self, node: int, _shard: int, message: CatalogNews) -> None:
         news = message.decode(message.packed, _News)
+        self.raise_older_day(news.older_day or 0)
+        self.older_days[node] = news.older_day
         earlier = self._reports.pop(node, {}) if news.is_complete else {}
         self._reports.setdefault(node, {}).update(news.groups)
         for unknown in sorted(news.addresses.keys() - self._host.registry.nodes()):
@@ -318,7 +324,8 @@ class Gossip:
             self._greeted.add(node)
             if node not in older:
                 groups = self._own_reports(self.catalog.groups if is_first else changed)
-                news = _News(is_first, self._stored.nodes, addresses, groups)
+                day = self.catalog.older_day or 0
+                news = _News(is_first, self._stored.nodes, addresses, groups, day)
                 if not CatalogNews(msgspec.msgpack.encode(news)).post(host.exchanger, node, 0):
                     self._greeted.remove(node)
         host.engine.schedule()

@@ -29,18 +29,14 @@ from pydantic import (
 )
 
 from rafterd.objects import (
-    Dict,
     DictState,
     DictState2,
     InvalidArgument,
-    ObjectMachine,
     SyncDict,
-    proxy,
 )
 from rafterd.objects.shapes import Shape
 from rafterd.objects.values import Values
-from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Local, create
+from tests.daemon.objects.kit import Local
 
 PAST = datetime(2020, 1, 1, tzinfo=UTC)
 
@@ -145,6 +141,9 @@ def test_a_reader_follows_aliases_and_runs_its_migrations(account):
 def test_release_6_reads_the_same_values_and_the_reverse(account):
     old, new = Shape(type(account), "the exact form"), Values(type(account))
     assert vars(old.read(new.pack(account))) == vars(account)
+    packed = Values(type(account), lambda: True).pack(account)
+    for found in old.read(packed), new.unpack(packed, "key"):
+        assert (repr(found), found, found.model_fields_set) == (repr(account), account, {"more"})
     assert new.unpack(old.encode(account), "key") == account
 
 
@@ -173,6 +172,15 @@ def test_an_ordinary_model_takes_little_more_than_its_json(model):
     assert msgspec.msgpack.decode(packed).rstrip() == text
     assert len(packed) <= 1.3 * len(text)
     assert stored(model).model_dump(exclude_unset=True) == model.model_dump(exclude_unset=True)
+
+
+@pytest.mark.parametrize(
+    "model", [Order(), Address(city="".join(map(hashed, map(str, range(999)))))]
+)
+def test_a_value_for_release_6_has_its_unset_fields_and_about_its_size(model):
+    old, packed = Shape(type(model), "0.6.0"), Values(type(model), lambda: True).pack(model)
+    assert old.read(packed).model_fields_set == old.read(old.encode(model)).model_fields_set
+    assert len(packed) < 1.01 * len(old.encode(model))
 
 
 def test_what_has_become_invalid_can_be_written_back_but_not_made_worse():
@@ -306,23 +314,3 @@ def test_a_value_that_release_6_has_not_normalized_can_be_swapped():
     group(DictState.set, "a", Shape(cls, "0.6.0").encode(cls().model_copy(update={"mail": "Ann"})))
     assert not users.compare_and_set("a", cls(mail="bob"), None)
     assert users.compare_and_set("a", users.get("a"), None)
-
-
-class Older(ObjectMachine):
-    def describe_program(self):
-        return super().describe_program().replace(b"reads_stored_models", b"_" * 19)
-
-
-@with_nodes
-async def test_release_6_gets_the_fields_that_were_set_while_a_replica_runs_it(nodes):
-    async def written(group):
-        await group.check()
-        await (values := Dict(group, Address, timeout=30)).set("a", Address(city="a"))
-        assert (await values.get("a")).model_fields_set == {"city"}
-        return await proxy(DictState2, group, timeout=30).get("a")
-
-    one, *_ = await create(nodes, Dict.machine)
-    assert len(await written(one)) < 30
-    await nodes.stop(3)
-    await (await nodes.open(3, lambda: Older(DictState2), how="join_group")).catch_up(timeout=30)
-    assert Shape(Address, "0.6.0").read(await written(one)).model_fields_set == {"city"}
