@@ -142,9 +142,7 @@ class DictClient(Generic[V]):
             await self.link.call(DictState.position, *position)
         return positions[-1], found
 
-    def listing(
-        self, position: Position, found: dict[str, bytes | None], *, is_strict: bool = False
-    ) -> Listing[V]:
+    def listing(self, position: Position, found: dict[str, bytes | None]) -> Listing[V]:
         listing: Listing[V] = Listing()
         listing.revision, listing.undecodable = position[0], {}
         for key in sorted(found):
@@ -152,8 +150,6 @@ class DictClient(Generic[V]):
                 try:
                     listing[key] = self._values.unpack(packed, key)
                 except UndecodableValue as error:
-                    if is_strict:
-                        raise
                     if not listing.undecodable:
                         logger.warning(LogEvent("value not decoded", error=error))
                     listing.undecodable[key] = packed

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sized
 from typing import Any, Final
 
+from rafterd.objects.model_code import has_late_code, is_rewritten
 from rafterd.objects.model_json import (
     VALIDATOR_ERROR,
     checking_validator,
-    has_late_code,
     key_of,
     objects_in,
     to_json,
@@ -49,15 +49,27 @@ def _is_due_to_json(model: Any, error: Any) -> bool:
 def is_due_to_edit(error: Any, model: Any, read: Any, read_errors: list[Any]) -> bool:
     """Tell whether an edit has caused an error. `read` is the model as it was read, or None.
 
-    A validator may reject its own result, or clear or rewrite a text after its constraints. So
+    A validator may reject its own result, or clear or rewrite a value after its constraints. So
     such errors count only where the model that was read has none.
     """
-    cls, kind = _class_at(model, error["loc"]), error["type"]
+    (owner, name), (former, _) = _field_at(model, error["loc"]), _field_at(read, error["loc"])
+    cls, kind = type(owner), error["type"]
     earlier = [each for each in read_errors if _keys(each) == _keys(error)]
+    was_accepted = not earlier and type(former) is cls
+    if name and is_rewritten(type(model), cls, name):
+        is_checked = cls.model_config.get("validate_assignment")
+        return was_accepted and not is_checked and _has_passed(former, name, kind)
     may_be_rewritten = kind.startswith(("string_", "too_")) or error["input"] is None
     if kind == VALIDATOR_ERROR or (may_be_rewritten and has_late_code(cls)):
-        return not earlier and _class_at(read, error["loc"]) is cls
+        return was_accepted
     return _gist(error) not in map(_gist, earlier)
+
+
+def _has_passed(model: Any, name: str, kind: str) -> bool:
+    """Tell whether a field's value shows that its check accepts what the model's code makes."""
+    value = vars(model).get(name)
+    is_empty = value is None or (isinstance(value, Sized) and not len(value))
+    return not is_empty and (name in model.model_fields_set or kind != VALIDATOR_ERROR)
 
 
 def _keys(error: Any) -> list[str]:
@@ -68,20 +80,23 @@ def _gist(error: Any) -> object:
     return error["msg"], None if isinstance(error["input"], dict) else error["input"]
 
 
-def _class_at(value: Any, place: Iterable[object]) -> type:
-    """Return the class of the last model on the way to the place of an error."""
-    cls = type(value)
+def _field_at(value: Any, place: Iterable[object]) -> tuple[Any, str]:
+    """Return the last model on the way to the place of an error, and its field or nothing."""
+    owner, field = value, ""
     for step in place:
         value = value.root if getattr(value, "__pydantic_root_model__", False) else value
         parts: Any = enumerate(value) if isinstance(value, list | tuple) else ()
         if is_model(type(value)):
-            parts = ((input_key(name, info), each) for name, each, info in _declared(value))
+            names = {input_key(name, info): name for name, _, info in _declared(value)}
+            field = names.get(str(step), "")
+            parts = [(step, vars(value)[field])] if field else ()
         elif isinstance(value, dict):
             parts = value.items()
         # A step may also name a member of a union.
         value = next((each for key, each in parts if step in (key, str(key))), value)
-        cls = type(value) if is_model(type(value)) else cls
-    return cls
+        if is_model(type(value)):
+            owner, field = value, ""
+    return owner, "root" if getattr(owner, "__pydantic_root_model__", False) else field
 
 
 def input_key(name: str, info: Any) -> str:

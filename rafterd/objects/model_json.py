@@ -83,20 +83,8 @@ def has_varying_defaults(cls: Any) -> bool:
     return any(each.get("default_factory", list) not in containers for each in _schemas(cls))
 
 
-@per_class
-def has_late_code(cls: Any) -> bool:
-    """Tell whether the application may change a model's fields after their constraints passed."""
-    functions: list[Any] = []
-    for each in _schemas(cls):
-        if each.get("type") == "model" and "cls" in each:
-            functions += each["cls"].__init__, each["cls"].model_post_init
-        elif each.get("type") in ("function-after", "function-wrap"):
-            call = each["function"]
-            functions += [call["function"]] if isinstance(call, dict) else []  # not a serializer
-    return any(map(_is_own, functions))
-
-
-def _is_own(function: Any) -> bool:
+def is_own(function: Any) -> bool:
+    """Tell whether a function is the application's, and not pydantic's."""
     module = getattr(getattr(function, "func", function), "__module__", None) or ""
     return not module.startswith("pydantic.")
 
@@ -159,7 +147,7 @@ def _lenient(schema: Any, refusals: Any, keeps_checks: bool = False) -> Any:
         call, caught = made["function"], refusals if keeps_checks or kind == last else _REFUSALS
         is_wrap = kind == "function-wrap"
         call["function"] = functools.partial(_tolerate, call["function"], caught, is_wrap)
-    elif kind == "function-after" and _is_own(function := made["function"]["function"]):
+    elif kind == "function-after" and is_own(function := made["function"]["function"]):
         made["function"]["function"] = functools.partial(_label_refusal, function)
     if keeps_checks and kind == "function-after" and made["schema"]["type"] in _INPUTS:
         inputs = _INPUTS[made["schema"]["type"]]

@@ -16,7 +16,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from rafterd.objects.dict_client import DictClient, Listing, check_ttl
 from rafterd.objects.dict_commits import Check, DictState2, Outcome, Receipt, Write, check_limits
-from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument
+from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument, UndecodableValue
 from rafterd.objects.link import Deadline, Link, finish
 from rafterd.objects.values import Values
 
@@ -158,6 +158,17 @@ async def commit_if(
         checks[failed] = check._replace(value=found)
 
 
+class _PartialListing(Listing[V]):
+    """A listing that lacks values. `error` is None once the program has asked which."""
+
+    error: UndecodableValue | None = None
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "undecodable":
+            self.error = None
+        return super().__getattribute__(name)
+
+
 class _Attempt:
     """One run of a transaction's function."""
 
@@ -173,6 +184,7 @@ class _Attempt:
         self.has_ended = False
         self._client = client
         self._seen: dict[str, bytes | None] = {}
+        self._partial: list[_PartialListing[Any]] = []
         self._reading = asyncio.Lock()  # concurrent reads would not check each other
 
     def write(self, write: Write, keep_ttl: bool = False) -> None:
@@ -235,7 +247,22 @@ class _Attempt:
             await self._read([])
             self._seen |= found
         found |= {key: each.value for key, each in self.writes.items() if key.startswith(prefix)}
-        return client.listing(position, found, is_strict=True)
+        listing = client.listing(position, found)
+        try:
+            for key, packed in listing.undecodable.items():
+                client.unpack(key, packed)
+        except UndecodableValue as error:
+            error.add_note("To continue without such values, read the listing's `undecodable`.")
+            self._partial.append(partial := _PartialListing(listing))
+            vars(partial).update(vars(listing), error=error)
+            return partial
+        return listing
+
+    def check_listings(self) -> None:
+        """Raise UndecodableValue if the function has overlooked a value."""
+        for each in self._partial:
+            if each.error is not None:
+                raise each.error
 
     async def _read(self, keys: list[str]) -> None:
         await self._let_losers_pass(keys)
@@ -276,7 +303,8 @@ class _Writing(Generic[V]):
 class Transaction(_Writing[V]):
     """What the function of `Dict.transact` gets. Its reads see one state, and its own writes.
 
-    They raise UndecodableValue for a value of another type.
+    `get` raises UndecodableValue for a value of another type. If `items` has left one out,
+    `transact` raises that and writes nothing, unless the function has read `Listing.undecodable`.
     """
 
     def of(self, values: type[W]) -> Transaction[W]:
@@ -330,10 +358,12 @@ async def run_transaction(
         attempt = _Attempt(client, 0.0 if attempts else deadline.left / 4)
         try:
             result = await _call(function, attempt, client.link.is_blocking)
+            attempt.check_listings()
         except Exception:
             # It may have seen the writes of an earlier call that was still in flight.
             remembered = await _remembered(client, once)
             if remembered is None and attempt.conflict is None:
+                attempt.check_listings()
                 raise
         else:
             if attempt.conflict is None:

@@ -289,6 +289,68 @@ def test_a_validator_refuses_only_where_it_accepts_what_was_read():
             stored(each)
 
 
+REWRITTEN = [
+    (Annotated[int, Field(gt=0), AfterValidator(lambda n: -abs(n))], 5),
+    (Annotated[float, Field(gt=0), AfterValidator(lambda n: round(n, 2))], 0.001),
+    (Annotated[int, Field(le=100), AfterValidator(lambda n: 100 * n)], 5),
+    (Annotated[Literal["a"], AfterValidator(str.upper)], "a"),
+    (Annotated[int, AfterValidator(lambda n: f"#{n}")], 5),
+    (Annotated[str, AfterValidator(without_prefix)], "id-7"),
+    (list[Annotated[str, AfterValidator(without_prefix)]], ["id-7"]),
+]
+
+
+@pytest.mark.parametrize(("kind", "value"), REWRITTEN)
+@pytest.mark.filterwarnings("ignore:Pydantic serializer")
+def test_what_a_validator_has_made_can_be_written_back_and_patched_in(kind, value):
+    cls = create_model("Odd", __base__=Account, more=(kind | None, None))
+    made = cls(more=value)
+    assert stored(stored(made)) == made
+    assert stored(stored(cls()).model_copy(update={"more": made.more})) == made
+    with pytest.raises(InvalidArgument, match="balanceCents"):
+        stored(made.model_copy(update={"balance": -1}))
+
+
+class Payment(Account):
+    amount: int = Field(gt=0)
+    is_refund: bool = False
+
+    @model_validator(mode="after")
+    def check(self):
+        self.sign()
+        return self
+
+    def sign(self):
+        self.amount = -abs(self.amount) if self.is_refund else self.amount
+
+
+def test_only_the_field_that_a_model_assigns_may_break_its_constraint():
+    refund = Payment(amount=5, is_refund=True)
+    assert stored(stored(refund)).amount == -5
+    for model, name in (refund, "balance"), (stored(Payment(amount=5)), "amount"):
+        with pytest.raises(InvalidArgument, match=name):
+            stored(model.model_copy(update={name: -1}))
+
+
+def test_an_assignment_that_pydantic_has_validated_is_accepted():
+    cls = create_model("Price", __config__={"validate_assignment": True}, net=(REWRITTEN[1][0], 1))
+    price = stored(cls(net=2))
+    price.net = 0.001
+    assert stored(price).net == 0
+
+
+def test_a_validator_that_only_checks_excuses_nothing():
+    def even(number):
+        if number % 2:
+            raise ValueError("it is odd")
+        return number
+
+    cls = create_model("Even", n=(Annotated[int, Field(ge=0), AfterValidator(even)] | None, None))
+    for model, number in (cls(), -2), (stored(cls()), 1):
+        with pytest.raises(InvalidArgument):
+            stored(model.model_copy(update={"n": number}))
+
+
 def test_a_value_stays_readable_whichever_exception_its_validator_raises_later():
     rooms = {"a": "a"}
     cls = create_model("Stay", room=(Annotated[str, AfterValidator(lambda key: rooms[key])], ...))

@@ -261,6 +261,20 @@ def test_one_transaction_has_several_types_and_overlooks_no_value(group, values)
         values.transact(lambda tx: tx.of(Account).set("ann", 1))
 
 
+def test_only_a_transaction_that_asks_for_undecodable_values_continues_without_them(group, values):
+    def count(tx):
+        listing = tx.items("seat/")
+        tx.set("count", len(listing) + len(listing.undecodable))
+
+    SyncDict(group, str).set("seat/1", "taken")
+    for blind in lambda tx: tx.set("count", len(tx.items())), lambda tx: tx.items()["seat/1"]:
+        with pytest.raises(UndecodableValue, match="seat/1"):
+            values.transact(blind)
+    assert values.get("count") is None
+    values.transact(count)
+    assert values.get("count") == 1
+
+
 @pytest.mark.parametrize(
     "rewrite",
     [
