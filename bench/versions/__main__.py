@@ -58,6 +58,7 @@ def main() -> None:
     add("--nodes", type=int, choices=(1, 3), default=3)
     add("--starts", type=int, default=4)
     add("--turns", type=int, default=15)
+    add("--gain-min", type=float, default=0.0, help="exit with 1 if a gain is lower")
     add("--json", action="store_true")
     options = parser.parse_args()
     for version in options.versions:
@@ -78,6 +79,13 @@ def main() -> None:
                     found.append(measure(clusters, LOADS[name], options.turns))
     rows = [row for name, found in starts.items() for row in figures(name, found)]
     show(rows, as_json=options.json)
+    require_gain(rows, options.gain_min)
+
+
+def require_gain(rows: Sequence[Figure], gain_min: float) -> None:
+    """Exit with the names of the gains that are too low, if there are any."""
+    if low := [row.name for row in rows if row.unit.startswith("gain") and row.value < gain_min]:
+        raise SystemExit(f"the gain is below {gain_min} for: {'; '.join(low)}")
 
 
 @contextmanager

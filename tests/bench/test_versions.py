@@ -16,6 +16,13 @@ def test_a_gain_divides_the_time_of_the_first_version_by_that_of_another():
     assert (time.value, gain.value, gain.unit) == (6.0, 2.5, "gain ± 0.500")
 
 
+def test_a_gain_below_the_minimum_fails():
+    rows = [*versions.figures("load", [[[0.45], [0.5]]])]
+    versions.require_gain(rows, 0.85)
+    with pytest.raises(SystemExit, match=r"for: load, version 2$"):
+        versions.require_gain(rows, 0.95)
+
+
 @pytest.mark.long
 def test_every_load_is_measured_and_a_wrong_reply_is_noticed():
     cores = os.sched_getaffinity(0)
