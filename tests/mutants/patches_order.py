@@ -46,7 +46,7 @@ MUTANTS = (
     Mutant(
         "read-not-validated",
         "MGET returns what the groups had at different times",
-        (Change(READS + "_conclude", "(has_changes and request.has_changed())", "False"),),
+        (Change(READS + "_conclude", "if not changes:", "if True:"),),
         NO_FAULTS,
     ),
     Mutant(

@@ -34,6 +34,8 @@ class ReadRequest:
         """Where in that page it is."""
         self.size_bytes = 0
         self.attempts = 0
+        self.changes: list[int] = []
+        """What `changed_pieces` has returned after the first round of this attempt."""
 
     @property
     def is_small(self) -> bool:
@@ -54,12 +56,17 @@ class ReadRequest:
                 found = page.failure
         return found
 
-    def has_changed(self) -> bool:
-        """Return whether one of its own keys has not passed the last check."""
-        for at, page in enumerate(self.pages):
-            if page.changed is not None and not page.changed.isdisjoint(self._keys_at(at)):
-                return True
-        return False
+    def changed_pieces(self) -> list[int]:
+        """Return the pieces with a key that has not passed the last check."""
+        return [
+            at
+            for at, page in enumerate(self.pages)
+            if page.changed is not None and not page.changed.isdisjoint(self._keys_at(at))
+        ]
+
+    def is_one_read(self, pieces: set[int]) -> bool:
+        """Return whether pieces amount to one read of one key, which happens at one moment."""
+        return len(pieces) == 1
 
     def check_again(self) -> None:
         """Add its keys to the second round, in every group that has given it values."""
@@ -177,6 +184,11 @@ class DividedRequest(ReadRequest):
             part.charge(times[group])
             part.deliver(results[group])
         self.division.succeed()
+
+    def is_one_read(self, pieces: set[int]) -> bool:
+        at = min(pieces)
+        commands = self._commands[at]
+        return len(pieces) == len(commands) == 1 and split_database(commands[0])[1][0] in ONLY_KEY
 
     def _add_pieces(self, pages: Pages) -> None:
         for at, commands in enumerate(self._commands):

@@ -4,7 +4,8 @@ A request is answered once all its values are known to have been current at one 
 
 - at the start of the first round, if none of its keys has changed since the *kept* versions, which
   earlier rounds had brought by then;
-- between two rounds, if the second finds none changed since the versions of the first.
+- between two rounds, if the second finds none changed since the versions of the first;
+- when one key was read, if both rounds find all the others unchanged.
 
 Checks wait for locked keys, so a transaction is never seen in part. The requests that gather during
 a first round share the next. No shared round fails a request or keeps it for long: one that lacks
@@ -237,7 +238,7 @@ class VersionedReads:
             return
         commands = page.reads() if round_.is_first else []
         if version:
-            commands += page.checks(version, round_.is_shared)
+            commands += page.checks(version, self._groups.feature_level >= SHARED_READS_LEVEL)
         request, submit = round_.requests[0], self._groups.submit
         answers = Answers(round_.source, len(commands), partial(self._answered, round_, page))
         if round_.is_first:
@@ -280,11 +281,16 @@ class VersionedReads:
             failure = request.failure() if has_failures else None
             if failure is not None:
                 self._failed(request, failure, round_.is_shared)
-            elif not (has_changes and request.has_changed()):
+                continue
+            changes = request.changed_pieces() if has_changes else None
+            if not changes:
                 request.answer()
             elif round_.is_first:
+                request.changes = changes
                 doubtful.append(request)
-            elif self._may_repeat(request):
+            elif request.is_one_read({*changes, *request.changes}):
+                request.answer()
+            elif self._may_repeat(request, changes):
                 self.add(request)
             else:
                 self._lock(request)
@@ -299,6 +305,8 @@ class VersionedReads:
         else:
             self._fail(request.transaction, failure)
 
-    def _may_repeat(self, request: ReadRequest) -> bool:
+    def _may_repeat(self, request: ReadRequest, changes: list[int]) -> bool:
+        if len({*changes}.intersection(request.changes)) > 1:
+            return False  # several keys keep changing, so more rounds would be in vain
         has_attempts = request.is_small and request.attempts < ATTEMPTS_MAX
         return has_attempts and not self._deadlines.has_waited(request.transaction)

@@ -8,7 +8,6 @@ from rafter_core.features import SHARED_READS_LEVEL
 from rafter_kv.data.machine.steps import DECIDE, VERSION
 from rafter_kv.data.state.watched_keys import LIST_CHANGES
 from rafter_kv.results import WRONG_TYPE
-from rafter_kv.server.transactions.versioned_reads import ATTEMPTS_MAX
 from rafter_kv.slots import slot_of
 from tests.kv.server.transactions.kit import Client, connected, crowd
 
@@ -73,13 +72,41 @@ def test_gathered_reads_may_fill_several_pages() -> None:
         assert replies == [[[None, *map(str.encode, keys[at::3])]] for at in range(3)]
 
 
-def test_a_key_that_keeps_changing_sends_only_its_reader_to_the_locks() -> None:
+def test_one_key_that_keeps_changing_costs_two_rounds_and_no_locks() -> None:
     with crowd() as clients:
         rewrite_before_checks(clients[0], b"a")
-        replies = gathered(clients, ["MGET {a}x c"], ["MGET a b"])
-        assert replies == [[[None, None]], [[b"new", None]]]
-        assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", b"b"] * 2 * ATTEMPTS_MAX])
+        clients[0].run("SET a new")
+        assert gathered(clients, ["MGET a {a}x b"]) == [[[b"new", None, None]]]
+        assert checked(clients[0]) == sorted([b"a", b"{a}x", b"b"] * 2)
+        assert not clients[0].requests(DECIDE)
+
+
+@pytest.mark.parametrize("other", [b"a", b"b"])
+def test_two_reads_of_changing_keys_send_only_their_request_to_the_locks(other: bytes) -> None:
+    with crowd() as clients:
+        rewrite_before_checks(clients[0], b"a")
+        rewrite_before_checks(clients[0], other)
+        replies = gathered(clients, ["MGET {a}x c"], [f"MGET a {other.decode()} {{c}}x"])
+        assert replies == [[[None, None]], [[b"new", b"new", None]]]
+        assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", other, b"{c}x"] * 2])
         assert len(clients[0].requests(DECIDE)) == 1
+
+
+def test_a_key_that_changes_in_the_second_round_is_not_mixed_with_a_newer_one() -> None:
+    """Otherwise b, which is written after a, would be seen without a."""
+    with connected() as client:
+        client.run("MGET a b")
+        front: Any = client.front
+        submit, writes = front.submit, [b"a", b"b"]
+
+        def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+            while writes and group == front.group_by_slot[slot_of(b"b")]:
+                key = writes.pop(0)
+                front.execute(front.group_by_slot[slot_of(key)], [b"SET", key, b"new"], 0)
+            submit(group, command, *rest)
+
+        front.submit = interrupted
+        assert client.run("MGET a b") == [b"new", b"new"]
 
 
 @pytest.mark.parametrize(("between", "rounds"), [("SET {a}x 1", 1), ("SET a 1", 2)])
