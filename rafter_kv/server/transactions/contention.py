@@ -25,7 +25,13 @@ from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED
 from rafter_kv.server.transactions.round_pace import RoundPace
-from rafter_kv.server.transactions.sharing import Obstacles, has_search, is_short_write, related
+from rafter_kv.server.transactions.sharing import (
+    Distances,
+    Obstacles,
+    has_search,
+    is_short_write,
+    related,
+)
 from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.server.transactions.watching import check_tokens
@@ -62,6 +68,7 @@ _COMPARED_KEYS_MAX: Final = 32
 _PIPELINES: Final = b"\0pipelines"
 _INTERACTIVE_PIPELINES: Final = b"\0interactive pipelines"
 _SHORT_WRITES: Final = b"\0short writes"
+_DISTANT_WRITES: Final = b"\0distant short writes"
 
 CallLater: TypeAlias = Callable[[float, Callable[[], None]], object]
 
@@ -209,6 +216,8 @@ class ContentionQueue:
         self._obstacles = Obstacles()
         self._pace = RoundPace(deadlines)
         self._usual_ticks = 0
+        self.distances = Distances()
+        self._distant: set[int] = set()
 
     def add(self, member: Member) -> None:
         """Take a transaction. A stale watcher is rejected by a read, so that it takes no locks."""
@@ -255,6 +264,8 @@ class ContentionQueue:
 
     def tick(self) -> None:
         """Stop the waits for commits that are stuck. Call it about every 0.1 s."""
+        if self._in_flight:
+            self._distant = self.distances.distant(self._groups.table.groups)
         for round_ in [*self._in_flight]:
             round_.ticks += 1
             if round_.is_interactive:
@@ -315,6 +326,8 @@ class ContentionQueue:
             return None
         if member.pool and self._may_harm(member):
             member.pool = b""
+        elif self._distant and member.pool == _SHORT_WRITES and self._is_distant(member):
+            member.pool = _DISTANT_WRITES
         round_ = self._by_key.get(member.pool) if member.pool else None
         if round_ is not None:
             return round_
@@ -322,6 +335,9 @@ class ContentionQueue:
             if key in self._by_key:
                 return self._by_key[key]
         return None
+
+    def _is_distant(self, member: Member) -> bool:
+        return not self._distant.isdisjoint(member.groups)
 
     def _may_harm(self, member: Member) -> bool:
         """Tell whether a member is likely to delay a static commit, or to shorten its deadline."""
@@ -378,7 +394,7 @@ class ContentionQueue:
         members, waiting = gathered.members, self._take_waiting(gathered)
         apart: list[Round] = []
         pipelines: list[list[Member]] = []
-        writes: list[list[Member]] = []
+        writes: dict[bytes, list[list[Member]]] = {_SHORT_WRITES: [], _DISTANT_WRITES: []}
         for positions in related([each.keys for each in members]) if len(members) > 1 else [[0]]:
             relatives = [members[at] for at in positions]
             pools = {b"" if m.is_alone or self._may_harm(m) else m.pool for m in relatives}
@@ -386,11 +402,16 @@ class ContentionQueue:
                 apart.append(self._closed_round(relatives))
             elif _PIPELINES in pools:
                 pipelines.append(relatives)
+            elif self._distant and any(self._is_distant(each) for each in relatives):
+                writes[_DISTANT_WRITES].append(relatives)
             else:
-                writes.append(relatives)
-        rounds = self._rounds_of_writes(writes)
-        if rounds and len(members) + len(self._in_flight) >= CROWD_MIN:
-            self._lead_pool(rounds[0], _SHORT_WRITES)
+                writes[_SHORT_WRITES].append(relatives)
+        rounds: list[Round] = []
+        for pool, of_pool in writes.items():
+            shared = self._rounds_of_writes(of_pool)
+            if shared and len(members) + len(self._in_flight) >= CROWD_MIN:
+                self._lead_pool(shared[0], pool)
+            rounds += shared
         if pipelines:
             shared = self._rounds_of_pipelines(pipelines)
             self._lead_pool(shared[0], _PIPELINES)

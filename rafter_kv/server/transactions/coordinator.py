@@ -269,7 +269,7 @@ class Coordinator:
         commit = round_.commit = StaticCommit(
             front_end.lanes, parts, end, self.deadlines.now_seconds, round_.coordinator
         )
-        commit.is_shared = len(members) > 1
+        commit.is_shared, commit.distances = len(members) > 1, self._queue.distances
         is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
         if divisions[0].is_administrative or is_long:
             commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)

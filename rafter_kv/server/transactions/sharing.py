@@ -14,6 +14,10 @@ from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.division import Division, GroupPart
 
 OBSTACLE_KEYS_MAX: Final = 1 << 15
+_SAMPLES: Final = 8
+_DISTANT_FACTOR: Final = 3
+_DISTANT_SECONDS: Final = 0.01
+"""A distant group takes so much longer than `_DISTANT_FACTOR` times the nearest."""
 
 _SHORT_WRITES: Final = frozenset(
     name
@@ -54,6 +58,31 @@ class Obstacles:
         if self._groups and not self._groups.isdisjoint(groups):
             return True
         return bool(self._hashes) and not self._hashes.isdisjoint(map(hash, keys))
+
+
+class Distances:
+    """How quickly groups answer the phases of commits.
+
+    The least of a few times leaves out waits for locks. Load slows all groups down, so it makes
+    none distant.
+    """
+
+    def __init__(self) -> None:
+        self._samples: dict[int, list[float]] = {}
+
+    def add(self, group: int, seconds: float) -> None:
+        """Record the time of an answer."""
+        samples = self._samples.setdefault(group, [])
+        samples.append(seconds)
+        if len(samples) > _SAMPLES:
+            del samples[0]
+
+    def distant(self, groups: Iterable[int]) -> set[int]:
+        """Return the distant ones among all present groups, and forget former groups."""
+        self._samples = {each: self._samples[each] for each in groups if each in self._samples}
+        least = {group: min(samples) for group, samples in self._samples.items()}
+        bound_seconds = _DISTANT_FACTOR * min(least.values(), default=0.0) + _DISTANT_SECONDS
+        return {group for group, seconds in least.items() if seconds > bound_seconds}
 
 
 def has_search(transaction: Transaction) -> bool:

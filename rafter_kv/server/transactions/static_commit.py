@@ -21,6 +21,7 @@ from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLa
 from rafter_kv.server.transactions.commit import Answer, Commit, Lane
 from rafter_kv.server.transactions.division import GroupPart
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, TOO_MANY
+from rafter_kv.server.transactions.sharing import Distances
 
 SHARED_WAIT_MILLISECONDS: Final = 250
 LOCKED_WAIT_MILLISECONDS: Final = 2000
@@ -60,6 +61,9 @@ class StaticCommit:
         self._then: Callable[[list[Answer]], None] | None = None
         self._is_deciding = self._is_decided = self._is_detached = False
         self._silent_ticks = 0
+        self._sent_seconds = 0.0
+        self.distances: Distances | None = None
+        """Learns how long each prepare and the decision take."""
         self.is_shared = False
         """Whether unrelated clients share it, so that it soon stops waiting for locks."""
         self.phase_seconds = 0.0
@@ -110,9 +114,10 @@ class StaticCommit:
     def _continue(self, groups: list[int]) -> None:
         """Prepare some groups, of which only a single one may wait; without any, decide."""
         commit, parts = self._commit, self._parts
+        self._sent_seconds = now_seconds = self._now_seconds()
         if self.phase_seconds:
-            self._lane.deadline_seconds = self._now_seconds() + self.phase_seconds
-        elif self._now_seconds() >= self._lane.deadline_seconds:
+            self._lane.deadline_seconds = now_seconds + self.phase_seconds
+        elif now_seconds >= self._lane.deadline_seconds:
             self._leave(EXPIRED)
             return
         wait_ms = LOCKED_WAIT_MILLISECONDS if commit.locking else 0
@@ -130,7 +135,9 @@ class StaticCommit:
                 commit.prepare(group, part.commands, may_wait=may_wait, watched=part.watched)
             )
 
-    def _answered(self, _answer: Answer) -> None:
+    def _answered(self, answer: Answer) -> None:
+        if self.distances is not None and answer.outcome is DONE and not self._is_decided:
+            self.distances.add(answer.group, self._now_seconds() - self._sent_seconds)
         self._silent_ticks = 0
         answers, then = self._awaited, self._then
         if self._is_detached:
