@@ -21,6 +21,16 @@ class Completion:
         """Return whether the caller still waits after the router's request timeout."""
         return False
 
+    def to_delay(self) -> "Completion":
+        """Return what has to wait if a result must not reach its client yet."""
+        return self
+
+    def count_down(self) -> None:
+        """End one wait that brings no result."""
+        self.waiting -= 1
+        if not self.waiting:
+            self.complete()
+
     def complete(self) -> None:
         """Continue, now that every result has arrived."""
         raise NotImplementedError

@@ -7,8 +7,9 @@ gets it at most once, and messages of one connection to one channel keep their o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Hashable
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from rafter_core.sessions.completion import deliver
@@ -43,7 +44,6 @@ class MessageExchange(MessageHub):
         links: Exchanger,
         shard_counts: ShardCounts,
         level_of: Callable[[int], int | None],
-        hold_replies: Callable[[int, Peer | None], Callable[[], None]],
         table: Callable[[], SlotTable],
         slices: Slices,
         schedule: Callable[[], None],
@@ -52,16 +52,15 @@ class MessageExchange(MessageHub):
     ) -> None:
         """`schedule` asks for a round of the engine, which flushes the links.
 
-        `level_of` is as for `Peers`, and `hold_replies` is `ReplySender.hold`.
+        `level_of` is as for `Peers`.
         """
         super().__init__(slices)
         self._peers = peers = Peers(
             (node, shard), links, shard_counts, level_of, schedule, now_seconds
         )
-        self._hold_replies = hold_replies
         self._call_soon = call_soon
-        # By gateway, then by group and origin: the releases that wait for the next fence.
-        self._unfenced: dict[Peer, dict[tuple[int, Peer | None], Callable[[], None]]] = {}
+        # By gateway, then by entry: the releases that wait for the next fence.
+        self._unfenced: dict[Peer, dict[Hashable, list[Callable[[], None]]]] = {}
         self._others = OthersInterest()
         self._summaries = Summaries(shared, shard)
         self._announcements = Announcements(self._others, peers, call_soon, now_seconds)
@@ -108,12 +107,12 @@ class MessageExchange(MessageHub):
             self._publications.send(peers, UNCOUNTED, (kind, channel, message))
 
     def tell_before_reply(
-        self, message: Message, group: int, origins: Callable[[int], Collection[Peer | None]]
+        self, message: Message, entry: Hashable, delay: Callable[[], list[Callable[[], None]]]
     ) -> None:
         """Publish the message of a script, whose client may publish again once it has the reply.
 
-        That message may take other gateways. So the group's replies to `origins(group)` wait until
-        this one has reached the shards behind its gateways.
+        That message may take other gateways. So `delay` makes the publishers of the log entry wait,
+        and its results are called once this message has reached the shards behind its gateways.
         """
         kind, channel, text = message
         self.tell(channel, text, kind)
@@ -123,9 +122,8 @@ class MessageExchange(MessageHub):
             if peer not in self._unfenced:
                 self._call_soon(partial(self._fence, peer))
             releases = self._unfenced.setdefault(peer, {})
-            for origin in origins(group):
-                if (group, origin) not in releases:
-                    releases[group, origin] = self._hold_replies(group, origin)
+            if entry not in releases:
+                releases[entry] = delay()
 
     def subscriber_counted(self, kind: int, name: bytes, change: int) -> None:
         self._summaries.count_subscriber(kind, name, change)
@@ -174,7 +172,7 @@ class MessageExchange(MessageHub):
         releases = self._unfenced.pop(gateway)
 
         def passed() -> None:
-            for release in releases.values():
+            for release in chain.from_iterable(releases.values()):
                 release()
 
         self._publications.fence(gateway, passed)

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import COLLECTIONS_LEVEL
+from rafter_core.features import COLLECTIONS_LEVEL, DELAYS_LEVEL, EFFECTS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
+from rafter_kv.data.machine.effects import may_publish
 from rafter_kv.data.machine.key_watch import KeyEvents, KeyWatch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.checksum import crc64
@@ -28,6 +29,7 @@ from rafterd.kv_service.leader.script_service import ScriptService
 from rafterd.multiraft.counters import GroupCounter
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.replica_making import Unservable
+from rafterd.multiraft.routing.requests import Request
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.serving.backup_images import BackupImages
@@ -111,17 +113,37 @@ class DataGroups:
         owns_slot = owned_slots(replica.group, self.config.cluster.groups)
         return ScriptService(service, replica, self.scripts, owns_slot, engine, engine.slices)
 
-    def _origins(self, group: int) -> set[tuple[int, int] | None]:
-        """Return the shards with writes in the group's oldest unanswered entry; None for this."""
+    def _writes(self, group: int) -> list[Request]:
+        """Return the writes in the group's oldest unanswered entry."""
         service = self.host.services.get(group)
-        writes = service.in_flight[0].writes if service is not None and service.in_flight else []
-        return {request.origin for request in writes}
+        return service.in_flight[0].writes if service is not None and service.in_flight else []
+
+    def _origins(self, group: int) -> set[tuple[int, int] | None]:
+        """Return the shards that have sent `_writes`; None for this."""
+        return {request.origin for request in self._writes(group)}
 
     def _publish(self, group: int, command: Arguments) -> None:
         self._tell(group, CHANNEL_KINDS[command[0]], command[1], command[2])
 
     def _tell(self, group: int, kind: int, channel: bytes, text: bytes) -> None:
-        self.messages.tell_before_reply((kind, channel, text), group, self._origins)
+        writes = self._writes(group)
+        delay = partial(self._delay_publishers, group, writes)
+        self.messages.tell_before_reply((kind, channel, text), writes[0] if writes else None, delay)
+
+    def _delay_publishers(self, group: int, writes: list[Request]) -> list[Callable[[], None]]:
+        """Delay the results of the scripts that publish, and return what releases them."""
+        replies, level_of = self.host.rounds.replies, self.host.registry.feature_level_of
+        if self.shared.feature_level < EFFECTS_LEVEL:
+            return [replies.hold(group, origin) for origin in self._origins(group)]
+        releases = []
+        for request in writes:
+            origin, commands = request.origin, request.batch.commands
+            if positions := [at for at, each in enumerate(commands) if may_publish(each)]:
+                if origin is None or (level_of(origin[0]) or 0) >= DELAYS_LEVEL:
+                    releases.append(replies.delay(request, positions))
+                else:
+                    releases.append(replies.hold(group, origin))
+        return releases
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep a snapshot for a backup, if this node proposed the entry that requests it.

@@ -292,7 +292,6 @@ class ShardServices:
             links=self.exchanger,
             shard_counts=self.host.registry,
             level_of=self.host.registry.feature_level_of,
-            hold_replies=self.host.rounds.replies.hold,
             table=lambda: self.front.table,
             slices=slices,
             schedule=self.engine.schedule,

@@ -76,6 +76,11 @@ def locked_keys(effects: Arguments) -> list[bytes] | None:
     return keys
 
 
+def may_publish(command: Arguments) -> bool:
+    """Tell whether a logged command is effects with a message. A value can look like one."""
+    return command[0] == EFFECTS and any(b"PUBLISH" in each for each in command[_FIRST_CHUNK:])
+
+
 def replay(
     databases: Databases, effects: Arguments, on_command: Callable[[Arguments], None]
 ) -> Incremental[Result]:

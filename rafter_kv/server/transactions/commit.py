@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeAlias
 
+from rafter_core.sessions.completion import Completion
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.machine.steps import (
     TOGETHER,
@@ -25,6 +26,18 @@ from rafter_kv.server.transactions.outcomes import DONE, NO_ANSWER, outcome_of
 Commands: TypeAlias = list[list[bytes]]
 
 _NO_CLIENT: Final = CommandSource(False)
+
+
+class Publishers(Completion):
+    """The scripts of a commit, whose replies may wait for their messages after it has ended."""
+
+    def __init__(self) -> None:
+        super().__init__(None, 1)
+        self.answers: list[Callable[[], None]] = []
+
+    def complete(self) -> None:
+        for answer in self.answers:
+            answer()
 
 
 class Answer(Replies):
@@ -45,6 +58,9 @@ class Answer(Replies):
 
     def needs_outcome(self) -> bool:
         return self.is_needed
+
+    def to_delay(self) -> Completion:
+        return self._lane.publishers or self
 
     def reads_values(self) -> bool:
         return self._lane.reads_values
@@ -73,6 +89,8 @@ class Lane:
         """The deadline for subsequent requests; 0 gives each its own timeout."""
         self.is_shared = False
         """See `Replies.is_shared`."""
+        self.publishers: Publishers | None = None
+        """Is delayed in place of its answers, so that no lock is kept meanwhile."""
         self._on_answer: Callable[[Answer], None] | None = None
         self._number = self._unanswered = 0
 

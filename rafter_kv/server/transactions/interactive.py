@@ -9,7 +9,7 @@ from typing import Final
 from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, EXECUTION_TIMES_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.sessions.session import kept_bytes
-from rafter_kv.data.commands.scripts import SOURCE
+from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.direct_requests import Execute
@@ -23,6 +23,7 @@ from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions import relocation
 from rafter_kv.server.transactions.cluster_data import ClusterData, Prediction, UnknownScript
+from rafter_kv.server.transactions.commit import Publishers
 from rafter_kv.server.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
 from rafter_kv.server.transactions.execution_reports import (
     Declined,
@@ -324,6 +325,7 @@ class _InteractiveCommit:
         self._round.spans_groups = participants.count > 1
         steps = [step for member in members for step in member.transaction.steps[:1]]
         participants.needs_outcome = any(step.slot.needs_outcome() for step in steps)
+        publishers = participants.lane.publishers = Publishers()
         try:
             participants.commit()
         except ScriptStopped as stop:
@@ -332,11 +334,21 @@ class _InteractiveCommit:
             if member.results is not None:
                 pairs = zip(member.transaction.steps, member.results, strict=True)
                 member.results = [self._reply(step, result) for step, result in pairs]
-        postponed = self._runner.postponed
-        if postponed:
-            for member in [each for each in members if each.transaction in postponed]:
+        postponed, is_delayed = self._runner.postponed, publishers.waiting > 1
+        if postponed or is_delayed:
+            for member in [*members]:
+                steps = member.transaction.steps
+                if member.transaction in postponed:
+                    searches = postponed.pop(member.transaction)
+                    publishers.answers.append(
+                        partial(conclude, self._front_end, self._table, member, searches)
+                    )
+                elif is_delayed and any(step.command[0] in RUNNING_SCRIPTS for step in steps):
+                    publishers.answers.append(member.succeed)
+                else:
+                    continue
                 members.remove(member)  # the others do not wait for it
-                conclude(self._front_end, self._table, member, postponed.pop(member.transaction))
+            publishers.count_down()
 
     def _reply(self, step: Step, result: Result) -> Result:
         """Return a result for the client: a long array is encoded as the client reads it."""

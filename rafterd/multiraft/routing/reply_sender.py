@@ -16,7 +16,13 @@ from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.routing.group_service import Origin
-from rafterd.multiraft.routing.requests import Reply, ReplyWriter, Request, encode_reply
+from rafterd.multiraft.routing.requests import (
+    Reply,
+    ReplyStatus,
+    ReplyWriter,
+    Request,
+    encode_reply,
+)
 from rafterd.multiraft.routing.router import Router
 
 WAITING_MAX: Final = 8192
@@ -52,6 +58,7 @@ class ReplySender(ReplyWriter):
         self._scheduler = scheduler
         self._waiting: dict[tuple[int, int], deque[Reply]] = {}
         self._holds: dict[tuple[int, Origin], deque[_Hold]] = {}
+        self._delay_number = 0
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
@@ -60,6 +67,23 @@ class ReplySender(ReplyWriter):
             self._deliver(request.origin, reply)
         else:
             holds[-1].replies.append(reply)
+
+    def delay(self, request: Request, positions: list[int]) -> Callable[[], None]:
+        """Keep some results of an unanswered request from their clients until the result is called.
+
+        Its router must support DELAYS_LEVEL. Otherwise only `hold` is possible.
+        """
+        self._delay_number = number = self._delay_number + 1
+        ticket, attempt = request.ticket, request.attempt
+        self.write(
+            request, Reply(ticket, attempt, ReplyStatus.DELAY, number, [positions], False, 0, 0)
+        )
+        release = Reply(ticket, attempt, ReplyStatus.RELEASE, number, [], False, 0, 0)
+        return partial(self._end_delay, request.origin, release)
+
+    def _end_delay(self, origin: Origin, release: Reply) -> None:
+        self._deliver(origin, release)
+        self._scheduler.schedule()
 
     def hold(self, group: int, origin: Origin) -> Callable[[], None]:
         """Delay a group's replies to a router, in order, until the result is called (soon)."""

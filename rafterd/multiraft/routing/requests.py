@@ -56,10 +56,13 @@ class ReplyStatus(IntEnum):
     BLOCKED = 8  # no answer yet: it waits for a lock
     RECALLED = 9  # not executed: it waited for a lock, and its router has asked for it
     LATE = 10  # not executed: its deadline is about to pass behind long work
+    DELAY = 11  # no answer yet: its result lists the positions whose clients wait for RELEASE
+    RELEASE = 12  # ends the DELAY with the same `start`, usually after the answer
 
 
 _STATUS_MAX: Final = max(ReplyStatus)
 _BLOCKED: Final = int(ReplyStatus.BLOCKED)
+_DELAY: Final = int(ReplyStatus.DELAY)
 _RECALLED: Final = int(ReplyStatus.RECALLED)
 
 
@@ -388,6 +391,8 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         len(results) != 1 or not _are_numbers(results[0]) or len(results[0]) % 2
     ):
         raise PayloadError("a reply about locks has one result: pairs of position and transaction")
+    if status == _DELAY and (len(results) != 1 or not _are_numbers(results[0])):
+        raise PayloadError("a delay has one result: an array of positions")
     kind = ReplyStatus(status)
     fields = (ticket, attempt, kind, start, results, is_last, leader, term, table, times)
     reply: Reply = new_tuple(Reply, fields)

@@ -45,6 +45,7 @@ from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX, Boundary, form_batch
 from rafterd.multiraft.routing.deadlines import RequestTimeout
+from rafterd.multiraft.routing.delays import Delays
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.leader_lookup import LeaderLookup
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
@@ -136,6 +137,7 @@ class Router:
         self._dirty: list[Route] = []
         # Groups with commands that wait or are in flight, and some that had them lately.
         self._busy: list[Route] = []
+        self._delays = Delays()
         self._tickets: dict[int, OutboundBatch] = {}
         # Since the last tick, by node and shard: the oldest ticket whose long reply progressed.
         self._arriving: dict[tuple[int, int], int] = {}
@@ -204,7 +206,8 @@ class Router:
     @property
     def is_idle(self) -> bool:
         """Whether no command waits for its result."""
-        return not self._tickets and not any(route.queue.commands for route in self._busy)
+        is_awaiting = self._tickets or self._delays.by_name
+        return not is_awaiting and not any(route.queue.commands for route in self._busy)
 
     # The round --------------------------------------------------------------------------------
 
@@ -378,6 +381,7 @@ class Router:
         """Handle a reply, or one page of it. Called by `ReplySender`."""
         outbound = self._tickets.get(reply.ticket)
         if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
+            self._take_delay(outbound, reply)
             return
         route = outbound.route
         status = reply.status
@@ -388,6 +392,8 @@ class Router:
                 outbound.batch.write_positions is None and not reply.start and reply.is_last
             ):
                 self._take_results(outbound, reply)
+            return
+        if self._take_delay(outbound, reply):
             return
         route.learn(reply.leader, reply.term)
         if status is not ReplyStatus.LOST and status is not ReplyStatus.BLOCKED:
@@ -408,6 +414,16 @@ class Router:
             self._wait_for_leader(outbound, target[0], reply)
         if route.outstanding and not route.is_dirty:
             self._mark(route)
+
+    def _take_delay(self, outbound: OutboundBatch | None, reply: Reply) -> bool:
+        """Handle a DELAY or a RELEASE; return False for other replies."""
+        if reply.status is ReplyStatus.RELEASE:
+            self._delays.end(reply.ticket, reply.start)
+        elif reply.status is ReplyStatus.DELAY and outbound is not None:
+            self._delays.begin(reply, outbound.slots, self._now_seconds())
+        else:
+            return False
+        return True
 
     def _wait_for_leader(self, outbound: OutboundBatch, node: int, reply: Reply) -> None:
         """Wait for another leader, or until the present leader accepts proposals again."""
@@ -577,6 +593,8 @@ class Router:
     def tick(self) -> None:
         """Try again to reach leaders, and answer commands that have waited too long."""
         now_seconds = self._now_seconds()
+        if self._delays.by_name:
+            self._delays.expire(now_seconds)
         if self._arriving:
             self._prolong_behind_pages(now_seconds)
         is_removed = self._shared.is_removed

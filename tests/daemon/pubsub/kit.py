@@ -77,7 +77,7 @@ class Shard:
     def __init__(self, world: World, place: Peer) -> None:
         self.place = place
         self.table: SlotTable | None = None  # if it differs from that of its node
-        self.holds: list[tuple[int, Peer | None]] = []
+        self.holds: list[str] = []
         endpoint = world.fabric.attach(place)
         self.links = Links(endpoint, world.versions)
         self.hub = MessageExchange(
@@ -87,7 +87,6 @@ class Shard:
             links=cast("Any", self.links),
             shard_counts=endpoint,
             level_of=lambda node: world.levels.get(node, FEATURE_LEVEL),
-            hold_replies=self._hold,
             table=lambda: self.table or world.tables[place[0]],
             slices=Slices(world.call_soon, world.errors.append),
             schedule=lambda: None,
@@ -97,9 +96,14 @@ class Shard:
         endpoint.handlers = {Channel.MESSAGES: self.hub.receive}
         endpoint.on_link_state = self.hub.link_changed
 
-    def _hold(self, group: int, origin: Peer | None) -> Callable[[], None]:
-        self.holds.append((group, origin))
-        return lambda: self.holds.remove((group, origin))
+    def run_script(self, channel: bytes, entry: str) -> None:
+        """Publish from a log entry, which is in `holds` while its publishers have to wait."""
+
+        def delay() -> list[Callable[[], None]]:
+            self.holds.append(entry)
+            return [lambda: self.holds.remove(entry)]
+
+        self.hub.tell_before_reply((CHANNEL, channel, b"x"), entry, delay)
 
     def subscribe(self, client: Listener, name: bytes, kind: int = CHANNEL) -> Callable[[], Result]:
         self.hub.subscribe(client, kind, name)

@@ -205,10 +205,10 @@ def test_the_reply_to_a_script_waits_only_for_the_shards_that_carry_its_messages
     world.result(world.shards[2, 1].subscribe(Listener(), b"news"))
     world.freeze((2, 2))
     leader, thaw = world.shards[1, 0], world.freeze(busy)
-    for channel in (b"other", b"news", b"news"):
-        leader.hub.tell_before_reply((CHANNEL, channel, b"x"), 1, lambda _: [None, (1, 1)])
+    for channel, entry in ((b"other", "a"), (b"news", "b"), (b"news", "b"), (b"news", "c")):
+        leader.run_script(channel, entry)
     world.run(steps=10)
-    assert leader.holds == [(1, None), (1, (1, 1))]
+    assert leader.holds == ["b", "c"]
     thaw()
     world.run(steps=10)
     assert not leader.holds
@@ -219,6 +219,6 @@ def test_scripts_wait_for_a_frozen_gateway_once() -> None:
     world.subscribe_all(b"news")
     world.freeze((2, 0))
     for steps in (110, 1):
-        world.shards[1, 0].hub.tell_before_reply((CHANNEL, b"news", b"x"), 1, lambda _: [None])
+        world.shards[1, 0].run_script(b"news", "a")
         world.run(steps=steps)
         assert not world.shards[1, 0].holds

@@ -1,0 +1,94 @@
+"""A distant node delays only the clients that need it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from statistics import median
+
+import pytest
+
+from tests.nemesis.clients import Connection
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, let_pass, scripted, send
+from tests.sim.simulation import Cluster
+
+DELAY_SECONDS = 0.1
+SCRIPT = "redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2]);redis.call('PUBLISH','news','x')"
+
+
+@contextlib.contextmanager
+def with_distant_node(shards: int) -> Iterator[tuple[Cluster, int, int]]:
+    """Yield the cluster, the node that has the key b, and the distant one, which has a."""
+    with scripted(shards=shards, replication=1, groups=3) as cluster:
+        owners = {
+            group: number
+            for number, node in cluster.nodes.items()
+            for shard in range(shards)
+            for group in node.shards[shard].services.host.services
+        }
+        delay, host = cluster.network._delay, cluster.nodes[owners[3]].host
+        cluster.network._delay = lambda source, target: (
+            DELAY_SECONDS if source != target == host else delay(source, target)
+        )
+        yield cluster, owners[1], owners[3]
+
+
+def latencies(cluster: Cluster, node: int, lines: list[str], seconds: float) -> list[float]:
+    """Repeat each command on a connection of its own, and return its median time."""
+    world, end_seconds = cluster.world, cluster.world.now + seconds
+
+    async def repeat(line: str) -> float:
+        times, address = [], (cluster.nodes[node].host, CLIENT_PORT)
+        with contextlib.closing(await Connection.open(address)) as connection:
+            while (began := world.now) < end_seconds:
+                connection.send([tuple(line.encode().split())])
+                assert not isinstance(await connection.receive(5.0), Exception)
+                times.append(world.now - began)
+                await asyncio.sleep(world.between(0.01, 0.05))
+        return median(times)
+
+    loop = cluster._make_loop("of a test")
+    tasks = [loop.create_task(repeat(line)) for line in lines]
+    world.wait(30.0, lambda: all(task.done() for task in tasks))
+    return [task.result() for task in tasks]
+
+
+def subscribe(cluster: Cluster, node: int) -> None:
+    send(cluster, node, "SUBSCRIBE news", "PING", gap_seconds=60.0)
+    let_pass(cluster, 1.5)
+
+
+def test_only_the_connection_of_a_script_waits_for_a_distant_subscriber() -> None:
+    with with_distant_node(shards=2) as (cluster, near, far):
+        subscribe(cluster, far)
+        others = ["GET b", "INCR c", "EVAL return(redis.call('INCR',KEYS[1])) 1 {b}other"] * 2
+        for keys in ("b b", "c c", "b c"):
+            times = latencies(cluster, near, [f"EVAL {SCRIPT} 2 {keys}"] * 3 + others, 0.6)
+            assert all(DELAY_SECONDS < each < 1.5 * DELAY_SECONDS for each in times[:3]), keys
+            assert max(times[3:]) < DELAY_SECONDS / 5, keys
+
+
+def test_a_script_is_answered_if_its_leader_dies_before_its_message_has_arrived() -> None:
+    with with_distant_node(shards=2) as (cluster, near, far):
+        subscribe(cluster, far)
+        ask(cluster, near, "GET c")
+        reply = send(cluster, near, f"EVAL {SCRIPT} 2 c c")
+        let_pass(cluster, DELAY_SECONDS / 2)
+        cluster.nodes[6 - near - far].kill()
+        assert reply() == ["None"]
+
+
+def test_a_script_of_an_older_node_waits_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rafterd.shard.data_groups.DELAYS_LEVEL", 99)
+    with with_distant_node(shards=2) as (cluster, near, far):
+        subscribe(cluster, far)
+        assert latencies(cluster, near, [f"EVAL {SCRIPT} 2 c c"], 0.3)[0] > DELAY_SECONDS
+
+
+def test_writes_of_near_groups_do_not_wait_for_the_commits_of_a_distant_one() -> None:
+    with with_distant_node(shards=1) as (cluster, near, _):
+        lines = [f"MSET {{{tag}}}{at} 1 {{b}}{at} 1" for at, tag in enumerate("aaaaaaccc")]
+        times = latencies(cluster, near, lines, 1.2)
+        assert min(times[:6]) > DELAY_SECONDS > 5 * max(times[6:])
