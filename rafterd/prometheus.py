@@ -12,7 +12,7 @@ from prometheus_client.registry import Collector
 from rafterd.library.api.blocking import BlockingNode
 from rafterd.library.api.errors import GroupError
 from rafterd.library.api.node import Node
-from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.status import GroupStatus, is_held, trouble_of
 
 PREFIX: Final = "rafter_library_"
 TIMEOUT_SECONDS: Final = 5.0
@@ -20,7 +20,8 @@ _BY_GROUP: Final[dict[str, tuple[str, Callable[[GroupStatus], float]]]] = {
     "is_leader": ("1 if this node leads the group.", lambda of: of.role == "leader"),
     "has_leader": ("1 if this node knows a leader.", lambda of: of.leader is not None),
     "failed": ("1 if the replica is out of service.", lambda of: bool(of.failure)),
-    "warning": ("1 if the group's status has a warning.", lambda of: bool(of.warning)),
+    "warning": ("1 if the group's status has a warning.", lambda of: bool(trouble_of(of))),
+    "upgrade_held": ("1 until all members are restarted without hold_upgrade.", is_held),
     "term": ("The Raft term.", lambda of: of.term),
     "commit_index": ("The last committed entry.", lambda of: of.commit_index),
     "applied_index": ("The last applied entry.", lambda of: of.applied_index),

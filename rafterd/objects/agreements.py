@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from rafterd.library.api.errors import ProgramRefused
 from rafterd.objects.classes import Version, version_of
 from rafterd.objects.fingerprints import TIMER, Fingerprint, conflicts
-from rafterd.objects.offers import Offer, layout_hash, pack_offers, read_offers
+from rafterd.objects.offers import Offer, layout_hash, read_offers
 from rafterd.objects.shapes import Added
 from rafterd.objects.syntax import hashed
 
@@ -80,7 +80,6 @@ class Terms:
         while each is not None:
             self.versions[each.number], each = each, each.previous
         self.harmless = frozenset(one for each in self.versions.values() for one in each.harmless)
-        self.program = pack_offers(self.versions, self.harmless)
         self.active: Version | None = None
         self.count = 0
         self.layout: dict[str, str] = {}
@@ -151,6 +150,10 @@ class Terms:
     def has_same_start(self, version: Version, rules: Rules) -> bool:
         """Tell whether the initial state and `upgrade` of a version are the agreed ones."""
         return not conflicts(version.start_parts, rules.code, version.code, self.harmless)
+
+    def has_new_rules(self) -> bool:
+        """Tell whether something is in force that the previous release lacks."""
+        return self.ignores_results or bool(self.active and self.active.new_commands & self.enabled)
 
     def runs_agreed_program(self) -> bool:
         """Tell whether this program has the last code that all members had."""
@@ -267,7 +270,9 @@ class Terms:
         if [each.layout_hash for each in details] != [layout_hash(own.layout)] * len(offers):
             return None
         is_verified = all(each.is_verified for each in details)
+        is_held = any(each.is_held for each in details)
         ignores_results = all(each.ignores_results for each in details)
+        ignores_results &= self.ignores_results or not is_held
         if (is_verified, ignores_results) < (self.is_verified, self.ignores_results):
             return None
         fixed = own.parts(used)
@@ -275,7 +280,7 @@ class Terms:
             return None
         commands = used | {
             key
-            for key in {*own.commands, *enabled}
+            for key in {*own.commands, *enabled}.difference(own.new_commands if is_held else ())
             if all(
                 own.command(key)
                 and not {key, own.command_key(key)}.isdisjoint(each.commands)

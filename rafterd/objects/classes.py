@@ -103,6 +103,9 @@ class Version:
         self.number, previous, self._upgrade = _lineage(cls)
         self.previous = None if previous is None else version_of(previous)
         self.commands = {each.key: each for each in methods if each.is_command}
+        self.new_commands = {
+            each.key for each in methods if hasattr(each.function, "is_rafter_new")
+        }
         self.queries = {each.key: each for each in methods if not each.is_command}
         hints, attributes = type_hints(cls), _attributes(cls)
         self.fields = {

@@ -19,7 +19,7 @@ from rafterd.objects.deadlines import Name, Seconds
 from rafterd.objects.dict_state import PAGE_BYTES_MAX, DictState, Event, Position
 from rafterd.objects.errors import HistoryLost, InvalidArgument
 from rafterd.objects.log_time import now
-from rafterd.objects.methods import command, query, timer
+from rafterd.objects.methods import command, new_in_release, query, timer
 from rafterd.objects.shapes import Value
 
 CHECKS_MAX: Final = 1000
@@ -111,6 +111,7 @@ class DictState2(DictState):
         return self._commit(checks, writes, receipt, ())
 
     @command(raises=(InvalidArgument, NotExecuted), rollback=False)
+    @new_in_release
     def commit_keeping(
         self, checks: list[Check], writes: list[Write], receipt: Receipt | None, kept: list[int]
     ) -> tuple[Outcome, int]:

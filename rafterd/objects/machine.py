@@ -22,7 +22,7 @@ from rafterd.objects.fields import Field
 from rafterd.objects.hashes import freeze, hash_of
 from rafterd.objects.log_time import CLOCK, Clock
 from rafterd.objects.methods import Method
-from rafterd.objects.offers import read_offers
+from rafterd.objects.offers import holds_upgrade, pack_offers, read_offers
 from rafterd.objects.replies import (
     INVALID,
     NOT_A_CALL,
@@ -95,6 +95,8 @@ class ObjectMachine:
         self.state: Any = None
         self.observer = Observer()
         self.has_waiters = version_of(cls).is_ready_type
+        self.holds_upgrade = False
+        """The node sets it before it asks for the program."""
         self._cls = cls
         self._terms = Terms(cls)
         self._clock = Clock()
@@ -280,6 +282,12 @@ class ObjectMachine:
         active, name = self._terms.active, key.partition("#")[0]
         if active is None:
             text = "the group has not started: do all members open it with the same class?"
+        elif key in active.new_commands:
+            text = (
+                "the group keeps the rules of the previous rafter release, which lack this call: "
+                "its upgrade is held or unfinished. To finalize it, run all members with this "
+                "release and without `hold_upgrade`"
+            )
         else:
             text = (
                 f"the group runs version {active.number} of its class, and has no method "
@@ -293,7 +301,11 @@ class ObjectMachine:
     # Versions ---------------------------------------------------------------------------------
 
     def describe_program(self) -> bytes:
-        return self._terms.program
+        return pack_offers(self._terms.versions, self._terms.harmless, self.holds_upgrade)
+
+    def is_held_by(self, program: bytes | None) -> bool:
+        """Tell whether a member's program keeps the group at the rules of the previous release."""
+        return holds_upgrade(program) and not self._terms.has_new_rules()
 
     def accepts_program(self, program: bytes) -> bool:
         """Tell whether a program has the version in force, and its enabled commands."""

@@ -291,6 +291,12 @@ def timer(function: F) -> F:
     return function
 
 
+def new_in_release(function: Callable[P, R]) -> Callable[P, R]:
+    """Mark a command of a ready type that the previous release lacks, for `hold_upgrade`."""
+    vars(function)["is_rafter_new"] = True
+    return function
+
+
 def signalled(function: Callable[P, R]) -> Callable[P, R]:
     """Mark a query whose waiting callers are woken by a `signal` with its first argument."""
     vars(function)["is_rafter_signalled"] = True

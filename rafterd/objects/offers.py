@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -26,6 +27,8 @@ class Details(msgspec.Struct):
     """Whether it has the rules of feature level 6. The ready types do not need them."""
     ignores_results: bool = False
     """The same for feature level 7."""
+    is_held: bool = False
+    """Whether its node keeps groups from switching to the rules of that level."""
 
 
 class Offer(NamedTuple):
@@ -41,16 +44,22 @@ def layout_hash(layout: Mapping[str, str]) -> int:
     return int(xxh3_64_intdigest(encode(layout)))
 
 
-def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str]) -> bytes:
+def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str], is_held: bool) -> bytes:
     """Describe a program."""
     offers, details = {}, {}
     for number, each in versions.items():
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
         is_class = not each.is_ready_type
         details[number] = Details(
-            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class
+            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class, is_held
         )
     return encode(offers | {_DETAILS: (0, [msgspec.json.encode(details).decode()])})
+
+
+@functools.lru_cache(maxsize=64)
+def holds_upgrade(program: bytes | None) -> bool:
+    """Tell whether a program's node has `hold_upgrade`."""
+    return any(each.details and each.details.is_held for each in read_offers(program).values())
 
 
 def read_offers(program: bytes | None) -> dict[int, Offer]:

@@ -69,6 +69,8 @@ def library() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def status(socket: Path, as_json: bool) -> None:
     """Show a running node's groups. Exits with 1 if one has no leader or needs attention."""
+    from rafterd.library.api.status import trouble_of
+
     with _node(socket) as node:
         groups = node.status()
     if as_json:
@@ -82,7 +84,7 @@ def status(socket: Path, as_json: bool) -> None:
             )
             if note := each.failure or each.warning:
                 click.echo(f"  {printable(note)}")
-    sys.exit(int(any(each.warning or not each.leader for each in groups)))
+    sys.exit(int(any(trouble_of(each) or not each.leader for each in groups)))
 
 
 @library.command("groups")

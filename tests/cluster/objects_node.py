@@ -12,18 +12,40 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated
 
-from pydantic import BaseModel
+from pydantic import AfterValidator, BaseModel, SecretStr
 
 from rafterd import GroupFailed, NodeClient, NodeConfig, NotExecuted, OutcomeUnknown, SyncNode
 from rafterd.objects import SyncDict, SyncLocks, SyncQueue, command, proxy, query, replicated
 
 HAS_MODELS = os.environ.get("FIRST_LEVEL") != "4"
+HAS_EXACT_MODELS = os.environ.get("FIRST_LEVEL") == "6"
 
 
 class Note(BaseModel, extra="forbid"):
     sender: str
     text: str = ""
+
+
+class Login(Note):
+    password: SecretStr
+    cents: Annotated[int, AfterValidator(lambda euros: 100 * euros)]
+    _origin: str = ""
+
+
+def exchange_models(group, sender):
+    """Write models, and check that those of all workers arrive as they were."""
+    login, logins = Login(sender=sender, password="tulip", cents=5), SyncDict(group, Login)
+    login._origin = sender
+    logins.set(f"login/{sender}", login)
+    listing = logins.items("login/")
+    assert not listing.undecodable
+    for each in listing.values():
+        found = each.password.get_secret_value(), each.cents, each._origin
+        assert found == ("tulip", 500, each.sender)
+    for each in *listing.values(), *SyncDict(group, Note).items("note/").values():
+        assert "text" not in each.model_fields_set
 
 
 @dataclass
@@ -61,7 +83,7 @@ def serve(me, first_port, directory):
     peers = {node: f"127.0.0.1:{first_port + node - 1}" for node in (1, 2, 3)}
     config = NodeConfig(
         node_id=me, peers=peers, data=directory / str(me), socket=directory / f"s{me}",
-        snapshot_after_bytes=20_000,
+        snapshot_after_bytes=20_000, **json.loads(os.environ.get("SETTINGS", "{}")),
     )  # fmt: skip
     makes = replicated(Ledger), SyncDict.machine, SyncLocks.machine, SyncQueue.machine
     with SyncNode(config) as node:
@@ -91,6 +113,8 @@ def work(client, prefix, is_over):
             if notes is not None:
                 notes.set(f"note/{prefix}", ledger.sign(Note(sender=prefix)))
                 done["senders"] = [each.sender for each in notes.items("note/").values()]
+            if HAS_EXACT_MODELS:
+                exchange_models(client.group(2), prefix)
             lease = locks.acquire("lock", ttl=1, timeout=3)
             done["tokens"].append(lease.token)
             locks.release(lease)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from rafterd import GroupError, NodeClient
-from rafterd.objects import LocksState, SyncDict, SyncQueue, proxy
+from rafterd.objects import LocksState, SyncDict, SyncQueue, Unsupported, proxy
 from tests.cluster import objects_node
 from tests.cluster.objects_node import Ledger
 from tests.cluster.releases import RELEASES, ROOT, packages_of
@@ -29,19 +29,44 @@ def eventually(condition, what):
     wait_for(is_met, what, 90)
 
 
+def take_back_a_held_upgrade(restart, old, client):
+    for node in 1, 2, 3:
+        restart(ROOT, node, hold_upgrade=True)
+    assert all("restart node 1, node 2, node 3" in each.warning for each in client.status())
+    with pytest.raises(Unsupported, match="hold_upgrade"):
+        SyncDict(client.group(2), int).set("kept", 1, keep_ttl=True)
+    for node in 1, 2, 3:
+        restart(old, node, is_killed=node == 2)
+        if node == 1:  # it gets the snapshots of this release
+            for group in 1, 2, 3, 4:
+                client.rebuild_group(group)
+    for node in 1, 2, 3:
+        restart(ROOT, node, hold_upgrade=True)
+
+
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("level", [4, *(pytest.param(n, marks=pytest.mark.long) for n in (5, 6))])
-def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level):
+@pytest.mark.parametrize(
+    ("level", "is_held"),
+    [
+        (4, False),
+        *(
+            pytest.param(*each, marks=pytest.mark.long)
+            for each in [(5, False), (6, False), (6, True)]
+        ),
+    ],
+)
+def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is_held):
     old, port = packages_of(RELEASES[level], tmp_path / "old"), free_ports(3)
     program = shutil.copy(objects_node.__file__, tmp_path)
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # for short paths
         clients = {n: stack.enter_context(NodeClient(directory / f"s{n}")) for n in (1, 2, 3)}
 
-        def start(code, node, *more):
+        def start(code, node, *more, **settings):
+            variables = {"FIRST_LEVEL": str(level), "SETTINGS": json.dumps(settings)}
             process = subprocess.Popen(
                 [sys.executable, program, str(node), str(port), directory, *more], cwd=tmp_path,
-                env=os.environ | {"PYTHONPATH": str(code), "FIRST_LEVEL": str(level)},
+                env=os.environ | variables | {"PYTHONPATH": str(code)},
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             )  # fmt: skip
             stack.enter_context(process)
@@ -60,14 +85,22 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level):
                 assert group.check().equal == [[1, 2, 3]]
                 group.snapshot()
 
+        def restart(code, node, is_killed=False, **settings):
+            if is_killed:
+                nodes[node].kill()
+            nodes[node].communicate()
+            nodes[node] = start(code, node, **settings)
+            check_progress(node)
+
         nodes = {node: start(old, node) for node in clients}
         workers = [start(old, 1, "old"), start(ROOT, 2, "new")]
         check_progress(1)
+        if is_held:
+            take_back_a_held_upgrade(restart, old, clients[1])
         for node, code in (1, ROOT), (1, old), (1, ROOT), (2, ROOT), (3, ROOT):
-            nodes[node].communicate()
-            nodes[node] = start(code, node)
-            check_progress(node)
+            restart(code, node)
 
+        SyncDict(clients[1].group(2), int, timeout=30).set("kept", 1, keep_ttl=True)
         waiting = LocksState.acquire_or_wait.encode("other", b"me", 1)
         eventually(lambda: clients[1].group(3).propose(waiting)[0] == 0, "locks have lines")
         with pytest.raises(KeyError):

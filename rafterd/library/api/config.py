@@ -62,6 +62,9 @@ class NodeConfig:
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.
+
+    With `hold_upgrade`, this node's groups keep the rules of the previous release, so that nodes
+    can go back to it. To finalize the upgrade, restart all nodes without it.
     """
 
     node_id: int
@@ -79,6 +82,7 @@ class NodeConfig:
     cache_bytes: int = 64 << 20
     segment_bytes: int = SEGMENT_BYTES
     purge_seconds: int = 86_400
+    hold_upgrade: bool = False
 
     def __post_init__(self) -> None:
         """Raise ValueError for an invalid setting."""

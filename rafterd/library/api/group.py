@@ -36,7 +36,7 @@ from rafterd.library.api.operations import Operations
 from rafterd.library.api.read_barrier import ReadBarrier, is_caught_up, new_context
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANTED, SessionMachine
-from rafterd.library.api.status import GroupStatus, by_node
+from rafterd.library.api.status import GroupStatus, by_node, trouble_of
 from rafterd.library.api.targets import Lives
 from rafterd.library.api.values import pack_value
 from rafterd.multiraft.address import Address
@@ -520,13 +520,13 @@ class Group:
 
     def _outcome_at_timeout(self, call: Call | None, is_write: bool) -> Any:  # noqa: ANN401
         if call is None and self.number in self._node.creations:
-            reason = self.status().warning or "waiting for all members to open the group"
+            reason = trouble_of(self.status()) or "waiting for all members to open the group"
             raise NotExecuted(f"group {self.number} is not created yet: {reason}")
         if call is None:
             raise NotExecuted("no answer in time: too many commands wait")
         warning = ""
         with contextlib.suppress(NodeClosed):
-            warning = self.status().warning
+            warning = trouble_of(self.status())
             if is_write and call.waiting and not self._life.end:
                 self._node.runtime.host.router.refuse_unsent(self.number)
         answer = UNKNOWN_OUTCOME if call.waiting else call.replies[0]

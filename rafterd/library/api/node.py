@@ -417,6 +417,7 @@ class Node:
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
         found["calls_waiting"] = len(runtime.calls)
         found["undeclared_exceptions_total"] = runtime.errors_total
+        found["upgrade_held"] = int(self.config.hold_upgrade)
         if expiry := self._certificates.expiry:
             found["certificate_expiry_timestamp_seconds"] = min(expiry.values())
         return found

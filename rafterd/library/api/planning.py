@@ -63,6 +63,17 @@ class Planner:
         for group in [*self._plans]:
             self._propose_if_due(group)
 
+    def holders(self, replica: Replica) -> list[int]:
+        """Return the members that keep a group at the rules of the previous release."""
+        machine: Any = replica.machine
+        if not machine.is_observed:
+            return []
+        known = {node: each.program for node, each in self._gossip.reports(replica.group).items()}
+        known[self._host.registry.local_node] = machine.program
+        return sorted(
+            node for node in replica.members if machine.machine.is_held_by(known.get(node))
+        )
+
     def _leads(self, replica: Replica) -> bool:
         return (
             replica.is_leader

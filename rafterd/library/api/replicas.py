@@ -63,6 +63,7 @@ class Replicas:
         self.failures: dict[int, str] = {}
         self.threads: dict[int, MachineThread] = {}
         self.on_made: Callable[[SessionMachine], None] = lambda _: None
+        self.holds_upgrade = False
         self.lives = lives
         self.turns = asyncio.Semaphore(CHANGES_MAX)
         self.targets = Targets(host, gossip)
@@ -211,8 +212,9 @@ class Replicas:
             if record.is_new and isinstance(inner, DurableMachine):
                 _require_empty(inner, may_reset=record.is_discarding)
             on_wanted = partial(soon, self._on_wanted, group)
-            if kind is SessionMachine and type(getattr(inner, "observer", None)) is Observer:
-                kind = SteppedMachine
+            if type(getattr(inner, "observer", None)) is Observer:
+                vars(inner)["holds_upgrade"] = self.holds_upgrade
+                kind = SteppedMachine if kind is SessionMachine else kind
             machine = kind(group, inner, record.identity.members, on_wanted)
         machine.on_digest = partial(soon, self._on_digest, group)
         machine.observer.call_soon = soon

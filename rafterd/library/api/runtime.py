@@ -29,7 +29,13 @@ from rafterd.library.api.planning import Planner
 from rafterd.library.api.replicas import Replicas
 from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, check_commands
 from rafterd.library.api.settling import Settler
-from rafterd.library.api.status import GroupStatus, StoredGroup, by_node, status_of_replica
+from rafterd.library.api.status import (
+    GroupStatus,
+    StoredGroup,
+    by_node,
+    held_notice,
+    status_of_replica,
+)
 from rafterd.library.api.storage import OpenedStorage
 from rafterd.library.api.targets import Lives
 from rafterd.library.catalog.gossip import Gossip
@@ -138,7 +144,10 @@ class Runtime:
         host.rounds.is_established = True
         self.gossip = gossip = Gossip(host, hello, storage.directory, storage.catalog, self.review)
         self.older_readers = OlderReaders(
-            gossip, environment.wall_seconds, has_peers=len(config.peers) > 1
+            gossip,
+            environment.wall_seconds,
+            has_peers=len(config.peers) > 1,
+            is_held=config.hold_upgrade,
         )
         self.replicas = Replicas(
             host,
@@ -153,6 +162,7 @@ class Runtime:
             host, storage.directory, self._submit_own, self._take_results, self.next_look
         )
         self.replicas.on_made = self.upkeep.attach
+        self.replicas.holds_upgrade = config.hold_upgrade
         host.is_meant = self.replicas.targets.is_meant
         host.on_hold = self._hold
         self.admission = Admission(
@@ -346,6 +356,7 @@ class Runtime:
             warnings.append(f"snapshots fail, so the log grows: {machine.snapshot_failure}")
         if self.is_removed(group):
             warnings.append(f"this replica was removed: drop_replica({group}) frees its space")
+        warnings.append(held_notice(self._planner.holders(replica)))
         status = status_of_replica(replica, members, "; ".join(filter(None, warnings)))
         return status._replace(leader=leader) if status.role == "non-member" else status
 

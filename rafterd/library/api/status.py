@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from rafter_core import Membership, Role
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import node_of, nodes_of
+
+_HELD: Final = "the upgrade is held"
 
 
 class GroupStatus(NamedTuple):
@@ -14,7 +16,7 @@ class GroupStatus(NamedTuple):
 
     `role` is "leader", "follower", "candidate", "learner", "non-member" or "stopped". On the
     leader, `lag` has the number of entries that each other member lacks. `failure` says why the
-    replica is stopped, and `warning` what else needs attention.
+    replica is stopped, and `warning` what else needs attention. It also tells of a held upgrade.
     """
 
     group: int
@@ -44,6 +46,22 @@ class StoredGroup(NamedTuple):
     is_open: bool
     voters: tuple[int, ...]
     learners: tuple[int, ...]
+
+
+def held_notice(nodes: list[int]) -> str:
+    """Return the end of a warning. Older clients would refuse a status with another field."""
+    names = ", ".join(f"node {node}" for node in nodes)
+    return names and f"{_HELD}: to finalize it, restart {names} without hold_upgrade"
+
+
+def is_held(status: GroupStatus) -> bool:
+    """Tell whether a member keeps the group at the rules of the previous release."""
+    return _HELD in status.warning
+
+
+def trouble_of(status: GroupStatus) -> str:
+    """Return the warning without `held_notice`, which is no reason for an alert."""
+    return status.warning.partition(_HELD)[0].removesuffix("; ")
 
 
 def status_of_replica(replica: Replica, members: Membership, warning: str) -> GroupStatus:

@@ -19,11 +19,12 @@ class OlderReaders:
     """Use it on the node's loop."""
 
     def __init__(
-        self, gossip: Gossip, wall_seconds: Callable[[], float], *, has_peers: bool
+        self, gossip: Gossip, wall_seconds: Callable[[], float], *, has_peers: bool, is_held: bool
     ) -> None:
         self._gossip = gossip
         self._wall_seconds = wall_seconds
         self._has_peers = has_peers
+        self._is_held = is_held
 
     def may_exist(self) -> bool:
         """Tell whether to write values in the form of 0.6.0. Any thread may call it."""
@@ -44,7 +45,7 @@ class OlderReaders:
     def _is_evident(self) -> bool:
         gossip = self._gossip
         older = (node for node, day in gossip.older_days.copy().items() if day is None)
-        return gossip.catalog.older_day is None or any(map(gossip.is_up, older))
+        return self._is_held or gossip.catalog.older_day is None or any(map(gossip.is_up, older))
 
     def _today(self) -> int:
         return int(self._wall_seconds() // DAY_SECONDS)
