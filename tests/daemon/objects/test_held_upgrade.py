@@ -8,7 +8,6 @@ from rafterd.objects import Dict, ObjectMachine, Unsupported
 from rafterd.prometheus import NodeCollector
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Bank, Bank2, Replica, agree
-from tests.daemon.objects.test_older_readers import writes_exactly
 
 
 def held(cls):
@@ -44,7 +43,6 @@ async def test_status_metrics_and_errors_say_how_to_finalize(nodes):
         return [found[f"rafter_library_{name}"] for name in names]
 
     one, _ = await asyncio.gather(start(1), start(2, hold_upgrade=True))
-    assert await writes_exactly(one)
     await Dict(one, int, timeout=30).transact(lambda tx: tx.set("n", 1))
     with pytest.raises(Unsupported, match=r"is held.*without `hold_upgrade`"):
         await Dict(one, int, timeout=2).set("n", 2, keep_ttl=True)

@@ -69,6 +69,12 @@ async def test_all_writers_know_of_an_older_client_for_some_weeks(nodes, sockets
 
 
 @with_nodes
+async def test_a_node_that_holds_its_upgrade_writes_for_the_previous_release(nodes):
+    node = await nodes.start(1, [1], hold_upgrade=True)
+    assert await writes_exactly(await node.create_group(1, Dict.machine))
+
+
+@with_nodes
 async def test_an_upgraded_node_expects_older_clients_before_they_reconnect(nodes):
     assert not await writes_exactly(await nodes.open(1, Dict.machine, [1]))
     await nodes.stop(1)
