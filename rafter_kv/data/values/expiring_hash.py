@@ -12,7 +12,7 @@ from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
 from rafter_kv.data.values.packed_array import decode
 from rafter_kv.data.values.relocation import Relocation, relocated
-from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.sorted_set import SORTED_AT_ONCE_MAX, SortedSet
 from rafter_kv.data.values.table import Table
 
 DEADLINE_MAX: Final = (1 << 46) - 1
@@ -23,6 +23,8 @@ _PACKED_FIELDS_MAX: Final = 12
 """Unpacking builds the index of deadlines, so larger hashes keep it while they are idle."""
 _ARRAYS_BYTES: Final = 900
 _UNKNOWN: Final = -1
+_PENDING_MAX: Final = 32
+"""The changes that a draft keeps out of its index; they enter it in one step."""
 
 
 class ExpiringHash(HashValue):
@@ -32,12 +34,15 @@ class ExpiringHash(HashValue):
     removed: only the methods that take the time hide them.
     """
 
-    __slots__ = ("_deadlines", "_first_ms")
+    __slots__ = ("_deadlines", "_first_ms", "_has_draft", "_pending")
 
     def __init__(self, table: Table | None = None, deadlines: SortedSet | None = None) -> None:
         super().__init__(table)
         self._deadlines = SortedSet() if deadlines is None else deadlines
         self._first_ms = 0  # or _UNKNOWN
+        self._has_draft = False
+        # Only in a draft: deadlines that replace those in `_deadlines`, never the first one.
+        self._pending: dict[bytes, int] | None = None
 
     def adopt(self, source: HashValue) -> None:
         """Take over the fields of a plain hash, which must not be used afterwards."""
@@ -46,7 +51,8 @@ class ExpiringHash(HashValue):
     @property
     def size_bytes(self) -> int:
         plain_bytes = EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
-        return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * len(self._deadlines)
+        removed = [*self._pending.values()].count(0) if self._pending else 0
+        return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * (len(self._deadlines) - removed)
 
     @property
     def memory_bytes(self) -> int:
@@ -108,14 +114,18 @@ class ExpiringHash(HashValue):
         return self._first_ms
 
     def is_expired(self, now_ms: int) -> bool:
-        deadlines = self._deadlines
+        if self._pending and now_ms < self.first_deadline_ms():
+            return False
+        deadlines = self._settled()
         return 0 < len(deadlines) == len(self.table) and deadlines.order().end_score(True) <= now_ms
 
     def expired_count(self, now_ms: int) -> int:
         is_due = 0 < self.first_deadline_ms() <= now_ms
-        return self._deadlines.order().position((now_ms + 1, b"")) if is_due else 0
+        return self._settled().order().position((now_ms + 1, b"")) if is_due else 0
 
     def deadline_ms(self, field: bytes) -> int:
+        if self._pending and field in self._pending:
+            return self._pending[field]
         return int(self._deadlines.score(field) or 0.0)
 
     def get_at(self, field: bytes, now_ms: int) -> bytes | None:
@@ -124,7 +134,9 @@ class ExpiringHash(HashValue):
 
     def set_deadline(self, field: bytes, deadline_ms: int) -> None:
         """Set the deadline of an existing field."""
-        first_ms, old = self._first_ms, self._deadlines.put(field, float(deadline_ms))
+        if self._defer(field, deadline_ms):
+            return
+        first_ms, old = self._first_ms, self._settled().put(field, float(deadline_ms))
         if first_ms == 0 or deadline_ms <= first_ms:
             self._first_ms = deadline_ms
         elif old is not None and old <= first_ms:
@@ -132,9 +144,31 @@ class ExpiringHash(HashValue):
 
     def persist(self, field: bytes) -> bool:
         old_ms = self.deadline_ms(field)
+        if old_ms and self._defer(field, 0):
+            return True
         if 0 < old_ms <= self._first_ms:
             self._first_ms = _UNKNOWN
-        return old_ms > 0 and self._deadlines.remove(field)
+        return old_ms > 0 and self._settled().remove(field)
+
+    def _defer(self, field: bytes, deadline_ms: int) -> bool:
+        """Note the change of a deadline in a draft, if the first one stays; return whether so."""
+        pending, deadlines = self._pending, self._deadlines
+        if pending is None or len(pending) == _PENDING_MAX or deadlines.score(field) is None:
+            return False
+        if 0 < deadline_ms < self.first_deadline_ms() or field == deadlines.order().at(0)[1]:
+            return False
+        pending[field] = deadline_ms
+        return True
+
+    def _settled(self) -> SortedSet:
+        """Return the index of deadlines, with all changes."""
+        while self._pending:
+            field, deadline_ms = self._pending.popitem()
+            if deadline_ms:
+                self._deadlines.put(field, float(deadline_ms))
+            else:
+                self._deadlines.remove(field)
+        return self._deadlines
 
     def remove(self, field: bytes) -> bool:
         self.persist(field)
@@ -143,6 +177,8 @@ class ExpiringHash(HashValue):
     def remove_expired(self, now_ms: int, count_max: int) -> int:
         """Remove up to `count_max` expired fields, earliest first, and return how many."""
         count = min(count_max, self.expired_count(now_ms))
+        if count and self._has_draft:
+            self._copy_on_write()
         for _, field in self._deadlines.remove_between(0, count) if count else []:
             self._first_ms = _UNKNOWN
             super().remove(field)
@@ -156,15 +192,34 @@ class ExpiringHash(HashValue):
         return other
 
     def fork(self) -> ExpiringHash:
-        """See `Collection`. Both may be changed: fields expire while a script has a clone."""
-        other = ExpiringHash(self.table.fork(), self._deadlines.fork())
-        other._bytes, other._first_ms = self._bytes, self._first_ms
-        self.table, self._deadlines = self.table.fork(), self._deadlines.fork()
+        """See `Collection`. Both may be changed."""
+        other = self._clone()
+        self._copy_on_write()
         return other
+
+    def draft(self) -> ExpiringHash:
+        """Return a cheaper fork for uncommitted writes, which no other thread may read.
+
+        While it is in use, only `remove_expired` may change the original.
+        """
+        other = self._clone()
+        if len(self._deadlines) > SORTED_AT_ONCE_MAX:  # a smaller index may have no order
+            other._pending = {}
+        self._has_draft = True
+        return other
+
+    def _clone(self) -> ExpiringHash:
+        other = ExpiringHash(self.table.fork(), self._settled().fork())
+        other._bytes, other._first_ms = self._bytes, self._first_ms
+        return other
+
+    def _copy_on_write(self) -> None:
+        self.table, self._deadlines = self.table.fork(), self._deadlines.fork()
+        self._has_draft = False
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
-        return self.table.image_parts(self.table.bucket_count, 0, self._deadlines.table)
+        return self.table.image_parts(self.table.bucket_count, 0, self._settled().table)
 
     def packed_parts(self) -> Iterator[list[Any]]:
         """See `Collection`. The index of deadlines is rebuilt, so these are `image_parts`."""

@@ -320,6 +320,8 @@ class ListValue(Collection):
         for step in range(len(chunks)):
             number = step if from_left else len(chunks) - 1 - step
             chunk = chunks[number]
+            if isinstance(chunk, tuple) and rest == 1 and not step:  # `fork` has frozen it
+                chunk = self._end(from_left)
             if isinstance(chunk, list) and rest == 1 and len(chunk) > 1:  # a queue in use
                 at = 0 if from_left else len(chunk) - 1
                 while 0 <= at < len(chunk) and chunk[at] != value:

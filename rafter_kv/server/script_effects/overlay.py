@@ -43,6 +43,7 @@ from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, STRING_BYTES_DEFAU
 from rafter_kv.data.state.table.scratch_table import SCRATCH_KEYS_MAX, ScratchTable
 from rafter_kv.data.types.data_type import EXPIRING_HASH
 from rafter_kv.data.values.collection import Collection, Value
+from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.set_value import SetValue
@@ -139,6 +140,8 @@ class AppliedState(Base):
             return value, keyspace.deadline_ms(key)
         if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
             value.order()  # otherwise each clone would sort the members again
+        if isinstance(value, ExpiringHash):
+            return value.draft(), keyspace.deadline_ms(key)
         value.readers += 1  # the clone must not take over its storage
         clone = value.fork()
         value.readers -= 1

@@ -1,3 +1,5 @@
+from random import Random
+
 import pytest
 
 from rafter_kv.data.values.expiring_hash import ExpiringHash
@@ -46,3 +48,48 @@ def test_an_image_keeps_deadlines_order_and_size() -> None:
 def test_a_malformed_image_is_refused(part: list[object]) -> None:
     with pytest.raises((TypeError, ValueError)):
         ExpiringHash().take_part(part)
+
+
+def observed(fields: ExpiringHash, field: bytes, now_ms: int) -> tuple[object, ...]:
+    return (
+        fields.size_bytes, fields.first_deadline_ms(), fields.deadline_ms(field),
+        fields.get_at(field, now_ms), fields.is_expired(now_ms), fields.expired_count(now_ms),
+    )  # fmt: skip
+
+
+def test_a_draft_behaves_like_a_fork_and_leaves_its_source_alone() -> None:
+    fields, random = filled(2200), Random(1)
+    fields.remove_expired(5, 5)
+    image = [*fields.image_parts()]
+    for spread in (8, 12, 40, 2200) * 3:
+        fork, draft = fields.fork(), fields.draft()
+        for _ in range(100):
+            field, deadline_ms = b"%d" % random.randrange(spread), random.randint(1, spread)
+            action, now_ms = random.randrange(5), spread * (random.random() < 0.02)
+            if action == 0:
+                assert draft.persist(field) == fork.persist(field)
+            elif action == 1:
+                assert draft.remove(field) == fork.remove(field)
+            else:
+                for each in (draft, fork):
+                    each.put(field, b"w")
+                    each.set_deadline(field, deadline_ms)
+            assert observed(draft, field, now_ms) == observed(fork, field, now_ms)
+        assert [*draft.image_parts()] == [*fork.image_parts()]
+    assert [*fields.image_parts()] == image
+
+
+def test_a_draft_keeps_the_fields_that_expire_in_its_source() -> None:
+    fields = filled(2500)
+    for now_ms in (100, 200):
+        image, draft = [*fields.image_parts()], fields.draft()
+        assert fields.remove_expired(now_ms, 500) == 100
+        assert ([*draft.image_parts()], draft.expired_count(now_ms)) == (image, 100)
+
+
+def test_a_deadline_changes_in_a_draft_and_then_in_its_source_without_a_copy() -> None:
+    fields = filled(2500)
+    before = fields.allocations()
+    for each in (fields.draft(), fields):
+        each.set_deadline(b"700", 800)
+        assert [*map(id, each.allocations())] == [*map(id, before)]

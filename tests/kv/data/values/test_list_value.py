@@ -216,3 +216,11 @@ def test_the_garbage_collector_does_not_track_the_chunks_of_a_long_list() -> Non
     gc.collect()
     tracked = filter(gc.is_tracked, elements.allocations())
     assert sum(len(gc.get_referents(chunk)) > 4 for chunk in tracked) <= 2
+
+
+def test_a_removal_at_the_end_of_a_fork_does_not_pack_that_end() -> None:
+    elements = filled(2000)
+    removed, popped = elements.fork(), elements.fork()
+    assert finish(removed.remove(popped.pop(at_left=False), 1, from_left=False)) == 1
+    assert content(removed) == content(elements)[:-1]
+    assert removed.memory_bytes == popped.memory_bytes
