@@ -26,16 +26,17 @@ COVERAGE := build/coverage
 LOWEST := build/lowest
 PROGRAMS := build/programs
 CONDA := build/conda
+VERSIONS := build/versions
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_ROOT_USER_ACTION := ignore
-# Only builds that serve or ship, and those of CI, are profile-guided.
+# Only builds that serve or ship, and those of the GitHub workflows, are profile-guided.
 run wheel-compiled: export RAFTER_PROFILE := $(or $(RAFTER_PROFILE),auto)
 export RAFTER_PROFILE ?= $(if $(filter true,$(CI)),auto,0)
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest test-lowest-sample tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: release-check bench-costs bench-versions dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest test-lowest-sample tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 # List the targets.
 help:
@@ -155,7 +156,7 @@ test-conda: tools
 test-lowest test-lowest-sample: export PYTHONDONTWRITEBYTECODE :=
 test-lowest: TESTS := tests/core tests/kv tests/transport tests/daemon tests/deploy
 test-lowest-sample: TESTS = $$('$(PYTHON)' -m tests.lowest --sample)
-# Run the unit tests interpreted, with the oldest supported dependencies. CI runs only the sample.
+# Run the unit tests interpreted, with the oldest supported dependencies. A pull request runs the sample.
 test-lowest test-lowest-sample: tools
 	'$(PYTHON)' -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python -m pip install --quiet $$('$(PYTHON)' -m tests.lowest)
@@ -232,6 +233,10 @@ format: $(DEV_TOOLS) ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
+release-check: export PYTHONUNBUFFERED := 1
+release-check: $(DEV_TOOLS) ## Run or resume all checks before a release; ARGS=--list shows their state
+	@$(BIN)/python -m tests.release_check $(ARGS)
+
 dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS
 	compiling/dist.sh $(PYTHONS)
 
@@ -291,8 +296,26 @@ bench: $(COMPLETE) ## Run the component benchmarks; `python -m bench` lists all
 	$(BIN)/python -m bench throughput $(ARGS)
 
 bench-job-queues bench-failover: programs
-bench-compare bench-library bench-job-queues bench-failover: bench-%: $(COMPLETE)
+bench-compare bench-costs bench-library bench-job-queues bench-failover: bench-%: $(COMPLETE)
 	@$(BIN)/python -m bench $(subst -,_,$*) $(ARGS)
+
+# Compare the checkout with the last release, or with the compiled installation in OLD=DIRECTORY.
+bench-versions: $(COMPLETE)
+	rm -rf $(VERSIONS)/new
+	$(INSTALL_PROFILED) --target $(VERSIONS)/new .
+	$(MAKE) --no-print-directory $(OLD)
+	@[ -e $(OLD)/rafter__mypyc.*.so ] || { echo "OLD is not compiled: use pip install --target" >&2; exit 1; }
+	$(BIN)/python -m bench versions $(OLD) $(VERSIONS)/new $(ARGS)
+
+LAST_RELEASE = $$($(BIN)/python -c 'from tests.cluster.releases import RELEASES; print(RELEASES[max(RELEASES)])')
+OLD ?= $(VERSIONS)/$(LAST_RELEASE)/installed
+INSTALL_PROFILED := RAFTER_COMPILE=1 RAFTER_PROFILE=1 $(INSTALL) --no-deps
+$(VERSIONS)/%/installed:
+	rm -rf $@.tmp
+	mkdir -p $(@D)/source
+	git archive $* | tar -x -C $(@D)/source
+	$(INSTALL_PROFILED) --target $@.tmp ./$(@D)/source
+	mv $@.tmp $@
 
 soak: $(COMPLETE) tools programs ## Run three nodes under load for 45 minutes, or ARGS='--minutes N'; the plot is in build/soak
 	$(BIN)/python -m tests.soak $(ARGS)

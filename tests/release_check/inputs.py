@@ -1,0 +1,60 @@
+"""The files that a result depends on, and their fingerprints."""
+
+import hashlib
+import re
+import subprocess
+import sys
+from enum import Enum, auto
+from pathlib import Path
+
+_TEST_FILE = re.compile(r"tests/(.*/)?test_\w+\.py")
+_NOT_CODE = re.compile(r"docs/.*|.*\.md|\.ci/.*|\.github/.*|tests/release_check/.*")
+_TEST_OF_REPOSITORY = re.compile(r"tests/(mutants/|release_check/)?test_\w+\.py")
+_READS_DOCS = re.compile(
+    rb"\.md\b|\bdocs\b|import.*(manual|page)|(manual|pages?|repository) import"
+)
+
+
+class Inputs(Enum):
+    """A set of files. Code is all but documents and test files, so it includes test helpers."""
+
+    CODE = auto()
+    CODE_AND_DOCS = auto()
+    CODE_AND_TESTS = auto()
+    ALL = auto()
+
+    def has(self, file: str) -> bool:
+        """Return whether a file belongs to the set."""
+        if _TEST_FILE.fullmatch(file):
+            return self in (Inputs.CODE_AND_TESTS, Inputs.ALL)
+        return self in (Inputs.CODE_AND_DOCS, Inputs.ALL) or not _NOT_CODE.fullmatch(file)
+
+
+def fingerprint(*parts: object) -> str:
+    """Return a hash of some values and of the version of Python."""
+    return hashlib.sha256(repr((sys.version, parts)).encode()).hexdigest()[:24]
+
+
+class Tree:
+    """The present contents of the files that git does not ignore, whether committed or not."""
+
+    def __init__(self, root: Path) -> None:
+        command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+        names = sorted(subprocess.check_output(command, cwd=root, text=True).split("\0"))
+        files = {name: (root / name).read_bytes() for name in names if (root / name).is_file()}
+        hashes = {name: hashlib.sha256(data).hexdigest() for name, data in files.items()}
+        self.fingerprints = {
+            inputs: fingerprint([item for item in hashes.items() if inputs.has(item[0])])
+            for inputs in Inputs
+        }
+        self.test_files = {
+            name: fingerprint(hashes[name], self.fingerprints[_inputs_of_test(name, data)])
+            for name, data in files.items()
+            if _TEST_FILE.fullmatch(name)
+        }
+
+
+def _inputs_of_test(file: str, source: bytes) -> Inputs:
+    if _TEST_OF_REPOSITORY.fullmatch(file):
+        return Inputs.ALL
+    return Inputs.CODE_AND_DOCS if _READS_DOCS.search(source) else Inputs.CODE

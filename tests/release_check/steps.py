@@ -1,0 +1,69 @@
+"""The checks before a release."""
+
+import os
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from bench.costs.samples import SAMPLES
+from tests.mutants.registry import MODULES
+from tests.release_check.inputs import Inputs
+from tests.release_check.runner import Step
+from tests.support.tools import find_tool
+
+BUILD = "RAFTER_COMPILE=1 RAFTER_PROFILE=1 make compile programs"
+UNIT_TESTS = ("tests/core/", "tests/kv/", "tests/transport/", "tests/daemon/", "tests/deploy/")
+
+
+def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
+    """Yield the steps in their order. Wheels are built for `pythons`."""
+    yield Step("lint", "make lint", Inputs.ALL, build=BUILD)
+    yield Step("test-library", "make test-library", build=BUILD)
+    yield _tests("test-all", "test-all", "-n 3 -m 'not alone'", ("tests/",), BUILD)
+    yield _tests("test-alone", "test-all", "-m alone", ("tests/cluster/",), BUILD)
+    yield _tests("test-lowest", "test-lowest", "-n 3 -m 'not long'", UNIT_TESTS, "")
+    for module in MODULES:
+        command = _make("mutants", shlex.join(mutant.name for mutant in module.MUTANTS))
+        yield Step(f"mutants-{module.__name__.rpartition('_')[2]}", command, Inputs.CODE_AND_TESTS)
+    no_redis = "" if find_tool("redis-server") else "current Redis is not installed: make servers"
+    for kind in dict.fromkeys(sample.kind for sample in SAMPLES):
+        command = _make("bench-costs", f'--kinds "{kind}"')
+        yield Step(f"costs-{kind.replace(' ', '-')}", command, build=BUILD, obstacle=no_redis)
+    yield Step("versions", _make("bench-versions", "--gain-min 0.95"), build=BUILD)
+    yield Step("soak", "make soak", build=BUILD, obstacle=_missing("strace"))
+    yield from _distributions(pythons)
+    yield Step("image", "make image", obstacle=_missing("docker") or _no_docker_engine())
+    obstacle = _missing("buildah", "micromamba") or ("it needs root" if os.geteuid() else "")
+    yield Step("test-containers", "make test-containers", build=BUILD, obstacle=obstacle)
+
+
+def _make(target: str, arguments: str) -> str:
+    return f"make {target} ARGS={shlex.quote(arguments)}"
+
+
+def _tests(name: str, target: str, options: str, folders: tuple[str, ...], build: str) -> Step:
+    return Step(name, _make(target, options + " {tests}"), tests=folders, build=build)
+
+
+def _distributions(pythons: Sequence[str]) -> Iterator[Step]:
+    found = []
+    for python in pythons:
+        # A version manager has commands also for versions that it will not run.
+        if subprocess.getstatusoutput(f"{shlex.quote(python)} --version")[0] == 0:
+            found.append(python)
+        else:
+            yield Step(f"dist-{Path(python).name}", "", obstacle=f"{python} is not installed")
+    if found:
+        yield Step("dist", f"make dist PYTHONS={shlex.quote(' '.join(found))}", Inputs.ALL)
+
+
+def _missing(*programs: str) -> str:
+    return "; ".join(f"{name} is not installed" for name in programs if not shutil.which(name))
+
+
+def _no_docker_engine() -> str:
+    if os.environ.get("DOCKER_HOST") or os.access("/var/run/docker.sock", os.W_OK):
+        return ""
+    return "there is no Docker engine: start one, or set DOCKER_HOST"
