@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 from rafter_kv.compilation import describe, is_compiled
 from tests.support.garbage import freeze_survivors
 from tests.support.scale import IS_FULL
+from tests.support.worker_times import WorkerTimes
 
 IS_CI = os.environ.get("CI") == "true"
 
@@ -68,12 +69,13 @@ def module_path(
         shutil.rmtree(path)
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """Fresh nodes with large logs are for benchmarks and for make nemesis."""
     from tests.cluster import kit
 
     kit.IS_WARM = True
     kit.SEGMENT_BYTES = 8 << 20
+    config.pluginmanager.register(WorkerTimes(SERIAL))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -72,3 +72,13 @@ def test_a_test_is_slow_by_its_marker_or_its_directory(tmp_path: Path) -> None:
         "kv/test_unit.py::test_plain",
         "kv/test_unit.py::test_quick",
     ]
+
+
+@pytest.mark.slow
+def test_a_parallel_run_shows_the_time_of_the_serial_tests(tmp_path: Path) -> None:
+    (tmp_path / "conftest.py").write_text("def pytest_runtest_makereport(call): call.duration = 10")
+    names = "tests/bench/one", "tests/nemesis/two", "tests/kv/three"
+    output = run_suite(tmp_path, dict.fromkeys(names, "def test(): pass"), PYTEST_ADDOPTS="-n 2")
+    assert re.search(r"60 s gw\d: 60 s in SERIAL, ended with tests/nemesis/test_two.py", output)
+    assert re.search(r"30 s gw\d: 0 s in SERIAL", output)
+    assert "30 s tests/bench\n" in output

@@ -10,11 +10,13 @@ ROOT = Path(__file__).parents[1]
 WORKFLOWS = ROOT / ".github/workflows"
 
 
-@pytest.mark.parametrize("pipeline", [".ci/run", ".github/workflows/ci.yml"])
-def test_ci_runs_every_check_once(pipeline: str) -> None:
+@pytest.mark.parametrize(
+    ("pipeline", "more"), [(".ci/run", []), (".github/workflows/ci.yml", ["test-lowest-sample"])]
+)
+def test_ci_runs_every_check_once(pipeline: str, more: list[str]) -> None:
     calls = re.findall(r"(?:^step|run: make) (.*)", (ROOT / pipeline).read_text(), re.MULTILINE)
     checks = [target for target in " ".join(calls).split() if target.startswith(("lint", "test"))]
-    assert checks == ["lint", "test-library", "test", "test-slow", "test-lowest-sample"]
+    assert checks == ["lint", "test-library", "test", "test-slow", *more]
 
 
 def test_all_unit_tests_run_with_the_oldest_dependencies_every_night() -> None:
