@@ -37,7 +37,8 @@ def plot(series, events, minutes):
         )
         parts.append(f'<path d="M60 {bottom - 100}v100h720" fill="none" stroke="gray"/>')
         parts.append(f'<polyline points="{points}" fill="none" stroke="#1f6feb"/>')
-        text(60, bottom - 110, f"{name} (peak {max(values):,.0f})", "start")
+        clipped = ", above the scale" if max(values) > top else ""
+        text(60, bottom - 110, f"{name} (peak {max(values):,.0f}{clipped})", "start")
         text(55, bottom - 96, f"{top:,.0f}", "end")
         text(55, bottom, 0, "end")
     for fraction, label in events:

@@ -176,7 +176,8 @@ def _group_problems(status: ClusterStatus) -> Iterator[Problem]:
         if rows:
             names = listed([number_of(row.get("group")) for row in rows])
             is_moving = any(row.get("moving") for row in rows)
-            yield Problem(f"group {names} lacks a {what}", _WAIT if is_moving else "")
+            subject = "group" if len(rows) == 1 else "each of groups"
+            yield Problem(f"{subject} {names} lacks a {what}", _WAIT if is_moving else "")
     for node, groups in unusable_voters(status, "lagging").items():
         behind = f", {seconds} s behind" if (seconds := _lag_seconds(status, node)) else ""
         yield Problem(f"node {node} is catching up in group {listed(groups)}{behind}", _WAIT)

@@ -21,6 +21,10 @@ GROUP = group_row(1, 1, 2, replicas=[{"node": node, "state": "serving"} for node
         ({"replication": 3}, ["group 1 lacks a replica"]),
         ({"groups": [GROUP | {"moving": 1}]}, ["group 1 lacks a replica"]),
         ({"groups": [GROUP | {"leader": 0}]}, ["group 1 lacks a leader"]),
+        (
+            {"replication": 3, "groups": [GROUP, GROUP | {"group": 2}]},
+            ["each of groups 1, 2 lacks a replica"],
+        ),
         ({"shards": [{"node": 2, "disk_full": 1}]}, ["node 2 has a full disk"]),
         ({"last_backup_ms": 1}, ["no backup within 3600 s"]),
     ],
