@@ -69,7 +69,9 @@ def test_the_metrics_reference_is_up_to_date() -> None:
 
 def test_metrics_named_in_guides_exist() -> None:
     name = re.compile(r"\b(rafter_\w+?)(?:_sum|_count)?\b")
-    named = {each for page in DOCS.glob("guides/*.md") for each in name.findall(page.read_text())}
+    pages = [*DOCS.glob("guides/*.md")]
+    pages += [DOCS / "reference" / each for each in ("logs.md", "memory.md", "wait-reasons.md")]
+    named = {each for page in pages for each in name.findall(page.read_text())}
     info_fields = {"rafter_compiled"}
     assert named - {*name.findall(metrics_page.page()), *ROOMS, PREFIX} == info_fields
 

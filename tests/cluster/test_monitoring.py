@@ -19,6 +19,7 @@ import redis
 
 from rafter_kv.client.cluster_status import parse_status
 from rafter_kv.tools.cli.diagnosis import diagnose
+from tests.cluster import browser
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.kv.tools.cli.kit import group_row, node_row
 from tests.support.waiting import wait_for
@@ -65,17 +66,6 @@ def _expect_alerts(address: str, *names: str) -> None:
     )
 
 
-def _render(url: str, directory: Path) -> str:
-    command = [
-        "chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
-        "--disable-background-networking", "--disable-component-update", "--disable-sync",
-        f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}",
-        f"--user-data-dir={directory / 'browser'}", "--virtual-time-budget=20000", "--dump-dom",
-        *(["--no-sandbox"] if os.geteuid() == 0 else []), url,
-    ]  # fmt: skip
-    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
-
-
 def _expect_load_and_progress(node: Node, directory: Path) -> None:
     """Show the page two edited statuses of a node: no real migration waits for a browser."""
 
@@ -98,7 +88,7 @@ def _expect_load_and_progress(node: Node, directory: Path) -> None:
     script = f"{json.dumps([first, second])}.forEach(show);"
     file = directory / "page.html"
     file.write_text(node.http("/")[1].replace("\npoll();", script))
-    page = re.sub(r"<progress.*?</progress>", " ", _render(file.as_uri(), directory))
+    page = re.sub(r"<progress.*?</progress>", " ", browser.render(file.as_uri(), directory))
     assert "<td>1,234</td>" in page
     assert "from group 1 to group 2 37%" in page
     assert "Group 1 on node 2: receiving a snapshot 62%" in page
@@ -111,7 +101,7 @@ def _expect_page(node: Node, directory: Path, verdict: str, tolerance: int) -> s
         status = json.loads(node.http("/status.json")[1])["cluster"]
         if not status or status["tolerance"] != tolerance:
             return None
-        page = _render(f"http://{HOST}:{node.http_port}/", directory)
+        page = browser.render(f"http://{HOST}:{node.http_port}/", directory)
         return page if f">{verdict}</h1>" in page else None
 
     return wait_for(render, f"the page says {verdict}")
@@ -138,7 +128,7 @@ def test_the_page_names_a_log_only_when_that_log_can_help(tmp_path: Path) -> Non
     page = (ROOT / "rafterd/supervisor/status_page.html").read_text()
     file = tmp_path / "page.html"
     file.write_text(page.replace("\npoll();", script))
-    (title,) = re.findall(r"<title>(.*?)</title>", _render(file.as_uri(), tmp_path))
+    (title,) = re.findall(r"<title>(.*?)</title>", browser.render(file.as_uri(), tmp_path))
     assert title.split("|") == [
         "Loading", "",
         "Loading", "",

@@ -32,6 +32,7 @@ def haproxy(directory, cluster):
         pytest.skip("haproxy is not installed")
     port, path = free_ports(), directory / "haproxy.cfg"
     text = re.search(r"```haproxy\n(.*?)```", GUIDE, re.DOTALL)[1].replace(":6379", f":{port}")
+    text = text.replace(":6380\n", f":{free_ports()}\n")
     for node in cluster:
         address = f"node{node.node}:7379 check port 9379"
         assert address in text

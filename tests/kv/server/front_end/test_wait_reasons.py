@@ -15,10 +15,9 @@ from rafterd.kv_service.router_errors import REPLIES
 ROOT = Path(__file__).parents[4]
 
 
-def test_the_troubleshooting_page_has_each_reason_with_its_replies_in_order():
-    page = (ROOT / "docs/guides/troubleshooting.md").read_text(encoding="utf-8")
-    section = page.partition("## Wait reasons")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| `(\w+)` \|.+\|.+\|(.*)\|$", section, re.MULTILINE)
+def test_the_reference_has_each_reason_with_its_replies_in_order():
+    page = (ROOT / "docs/reference/wait-reasons.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| `(\w+)` \|.+\|.+\|(.*)\|$", page, re.MULTILINE)
     assert [(name, re.findall("`(.+?)`", replies)) for name, replies in rows] == [
         (LABELS[reason.value], [text for text, its in BUSY_REPLIES.items() if its is reason])
         for reason in WaitReason
