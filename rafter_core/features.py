@@ -80,7 +80,7 @@ SHARED_READS_LEVEL: Final = 6  # RAFTER.VERSION can list the changed keys, so re
 GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both nodes support it
 
 EXECUTION_TIMES_LEVEL: Final = 7  # replies have the execution time of each command; RAFTER.TOP
-DELAYS_LEVEL: Final = 7  # a router delays single results of a batch, if both nodes support it
+DELAYED_RESULTS_LEVEL: Final = 7  # a router delays single results, if both nodes support it
 LOADED_SCRIPTS_LEVEL: Final = 7  # the scripts of SCRIPT LOAD are evicted last
 LINEAGE_LEVEL: Final = 7  # the cluster's settings have a name that outlasts all its nodes
 FORGOTTEN_USERS_LEVEL: Final = 7  # the settings drop deleted users that no node would bring back

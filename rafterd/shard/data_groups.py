@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import COLLECTIONS_LEVEL, DELAYS_LEVEL, EFFECTS_LEVEL
+from rafter_core.features import COLLECTIONS_LEVEL, DELAYED_RESULTS_LEVEL, EFFECTS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
@@ -139,7 +139,7 @@ class DataGroups:
         for request in writes:
             origin, commands = request.origin, request.batch.commands
             if positions := [at for at, each in enumerate(commands) if may_publish(each)]:
-                if origin is None or (level_of(origin[0]) or 0) >= DELAYS_LEVEL:
+                if origin is None or (level_of(origin[0]) or 0) >= DELAYED_RESULTS_LEVEL:
                     releases.append(replies.delay(request, positions))
                 else:
                     releases.append(replies.hold(group, origin))

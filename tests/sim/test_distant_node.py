@@ -29,7 +29,7 @@ def with_distant_node(shards: int) -> Iterator[tuple[Cluster, int, int]]:
             for group in node.shards[shard].services.host.services
         }
         delay, host = cluster.network._delay, cluster.nodes[owners[3]].host
-        cluster.network._delay = lambda source, target: (
+        cluster.network._delay = lambda source, target: (  # type: ignore[method-assign]
             DELAY_SECONDS if source != target == host else delay(source, target)
         )
         yield cluster, owners[1], owners[3]
@@ -81,7 +81,7 @@ def test_a_script_is_answered_if_its_leader_dies_before_its_message_has_arrived(
 
 
 def test_a_script_of_an_older_node_waits_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rafterd.shard.data_groups.DELAYS_LEVEL", 99)
+    monkeypatch.setattr("rafterd.shard.data_groups.DELAYED_RESULTS_LEVEL", 99)
     with with_distant_node(shards=2) as (cluster, near, far):
         subscribe(cluster, far)
         assert latencies(cluster, near, [f"EVAL {SCRIPT} 2 c c"], 0.3)[0] > DELAY_SECONDS

@@ -71,7 +71,7 @@ class ReplySender(ReplyWriter):
     def delay(self, request: Request, positions: list[int]) -> Callable[[], None]:
         """Keep some results of an unanswered request from their clients until the result is called.
 
-        Its router must support DELAYS_LEVEL. Otherwise only `hold` is possible.
+        Its router must support DELAYED_RESULTS_LEVEL. Otherwise only `hold` is possible.
         """
         self._delay_number = number = self._delay_number + 1
         ticket, attempt = request.ticket, request.attempt
