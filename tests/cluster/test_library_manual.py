@@ -49,7 +49,7 @@ def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
 
 
 def test_the_reference_has_every_exported_name() -> None:
-    reference = MANUAL.read_text("utf-8").partition("## Reference")[2]
+    reference = (MANUAL.parents[1] / "reference" / "library.md").read_text("utf-8")
     names = [*rafterd.__all__, *rafterd.testing.__all__]
     assert [name for name in names if f"`{name}`" not in reference] == []
 
