@@ -248,7 +248,7 @@ class Cluster:
         """All nodes, as `rafter-cli --endpoints` takes them."""
         return ",".join(node.endpoint for node in self)
 
-    def start(self, packages: Path | None = None) -> None:
+    def start(self, packages: Path | None = None, seconds: float = START_SECONDS) -> None:
         """Start all nodes and wait until each is ready and knows that all commands are allowed.
 
         Groups lead before the cluster has its feature level; a node that a test kills in between
@@ -261,7 +261,7 @@ class Cluster:
         for node in self:
             node.start(packages=packages)
         for node in self:
-            node.wait_ready()
+            node.wait_ready(seconds)
             wait_for(partial(node.has_all_commands, level), f"node {node.node} has its level")
 
     def stop(self) -> None:

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from tests.cluster.kit import HOST, Cluster
+from tests.cluster.kit import HOST, START_SECONDS, Cluster
 from tests.faults.proxy import CUT, Proxy
 
 PROXY_HOST = "127.0.0.2"
@@ -52,6 +52,7 @@ def cluster_behind_proxies(
     replication: int = 3,
     extra: Mapping[str, str] | None = None,
     extra_of_node: Mapping[int, Mapping[str, str]] | None = None,
+    start_seconds: float = START_SECONDS,
 ) -> Iterator[tuple[Cluster, Network]]:
     """Run a cluster and its network for the length of a with statement.
 
@@ -79,7 +80,7 @@ def cluster_behind_proxies(
             }
         )
         try:
-            cluster.start()
+            cluster.start(seconds=start_seconds)
             yield cluster, network
         finally:
             cluster.stop()

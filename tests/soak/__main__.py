@@ -8,13 +8,15 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from multiprocessing import get_context
 from pathlib import Path
 
 import click
 
+from rafter_kv.compilation import describe
 from tests.cluster.workload import connect
 from tests.faults.cluster import cluster_behind_proxies
 from tests.faults.proxy import Faults
@@ -28,6 +30,10 @@ INTERVALS = 180
 REST_SECONDS = 15
 DEFAULTS = {"peer": "", "storage": 'segment_bytes = "64MiB"'}
 """Undoes what other tests change."""
+
+
+def say(text):
+    click.echo(f"{time.strftime('%X')} {text}")
 
 
 def cli_command(cluster, *arguments):
@@ -102,7 +108,9 @@ def memory_and_start(cluster, node):
 def compare_with_fresh(cluster):
     """Measure a node, replace it with an empty one, and measure that once it has caught up."""
     node = cluster[3]
+    say("restarting the aged node")
     aged = memory_and_start(cluster, node)
+    say("replacing it with a fresh one")
     assert node.terminate() == 0
     shutil.rmtree(node.data_directory)
     wait_for(lambda: cli(cluster, "node", "replace", "3").returncode == 0, "it is given up", 60)
@@ -131,39 +139,58 @@ def usage(cluster, directory):
     return max(memory.values()) / 2**20, max(disk.values()) / 2**20
 
 
+@contextlib.contextmanager
+def operating(cluster, began, seconds):
+    """Run the events in turn, and yield their future. Leaving cancels those that have not begun."""
+    is_over = threading.Event()
+
+    def operate():
+        for fraction, action in EVENTS:
+            if is_over.wait(began + fraction * seconds - time.monotonic()):
+                return
+            say(f"{label(action)} begins")
+            action(cluster)
+            say(f"{label(action)} is over")
+
+    with ThreadPoolExecutor(1) as operator:
+        try:
+            yield operator.submit(operate)
+        finally:
+            is_over.set()
+
+
+def label(action):
+    return action.__name__.replace("_", " ")
+
+
 def soak(cluster, directory, sessions, seconds):
-    """Return the series, and the account of the jobs."""
+    """Return the series, and the account of the jobs. A failed client or event ends it early."""
     began, ports = time.monotonic(), [node.client_port for node in cluster]
-
-    def at(fraction, action, *arguments):
-        time.sleep(max(0, began + fraction * seconds - time.monotonic()))
-        return action(cluster, *arguments)
-
     program = ["node", Path(__file__).with_name("jobs.js"), f"redis://{cluster[1].endpoint}"]
     environment = {**os.environ, "NODE_PATH": str(PROGRAMS / "node_modules")}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with (
         archiving(cluster, directory / "archive"),
         subprocess.Popen(program, env=environment, **pipes) as jobs,
-        ProcessPoolExecutor(1, get_context("spawn")) as clients,
-        ThreadPoolExecutor(1) as operator,
+        get_context("spawn").Pool(1) as clients,
+        operating(cluster, began, seconds) as events,
     ):
-        working = clients.submit(load.run, ports, sessions, began + seconds)
-        events = [operator.submit(at, *event) for event in EVENTS]
+        working = clients.apply_async(load.run, (ports, sessions, began + seconds))
         samples = []
         for number in range(1, INTERVALS + 1):
-            samples.append(at(number / INTERVALS, usage, directory))
+            time.sleep(max(0, began + number / INTERVALS * seconds - time.monotonic()))
+            samples.append(usage(cluster, directory))
             if number % 6 == 0:
-                click.echo(
-                    "{:.0%}: memory {:.0f} MiB, disk {:.0f} MiB".format(
-                        number / INTERVALS, *samples[-1]
-                    )
-                )
+                memory, disk = samples[-1]
+                say(f"{number / INTERVALS:.0%}: memory {memory:.0f} MiB, disk {disk:.0f} MiB")
+            if working.ready():
+                working.get()
+            if events.done():
+                events.result()
         account = json.loads(jobs.communicate(timeout=300)[0])
-    for event in events:
-        event.result()
-    latencies, errors, changes = working.result()
-    click.echo(f"{len(latencies)} requests, errors {errors}; {changes} changes; jobs {account}")
+        events.result()
+        latencies, errors, changes = working.get(600)
+    say(f"{len(latencies)} requests, errors {errors}; {changes} changes; jobs {account}")
     intervals = [[0.0] for _ in range(INTERVALS)]
     for moment, latency in latencies:
         intervals[int((moment - began) / seconds * INTERVALS)].append(1000 * latency)
@@ -176,29 +203,33 @@ def soak(cluster, directory, sessions, seconds):
 @click.option("--minutes", default=45.0, show_default=True)
 @click.option("--sessions", default=1_000_000, show_default=True)
 @click.option("--groups", default=4, show_default=True)
+@click.option("--shards", default=len(os.sched_getaffinity(0)), help="By default one per core.")
 @click.option("--output", default="build/soak", type=Path, help="For the plot and the logs.")
-def main(minutes, sessions, groups, output):
+def main(minutes, sessions, groups, shards, output):
     output.mkdir(parents=True, exist_ok=True)
-    options = {"shards": len(os.sched_getaffinity(0)), "groups": groups, "extra": DEFAULTS}
+    options = {"shards": shards, "groups": groups, "extra": DEFAULTS, "start_seconds": 300}
+    say(f"starting the nodes, {describe()}")
     with (
         tempfile.TemporaryDirectory() as directory,
         cluster_behind_proxies(Path(directory), **options) as (cluster, network),
     ):
         for proxy in network:
             proxy.set(*[Faults(delay_seconds=0.001)] * 2)
-        with connect(cluster[1].client_port, seconds=60) as client:
-            load.prepare(client, sessions)
         try:
+            with connect(cluster[1].client_port, seconds=60) as client:
+                for count in load.preparing(client, sessions):
+                    say(f"{count:,} of {sessions:,} sessions are written")
             series, account = soak(cluster, Path(directory), sessions, 60 * minutes)
             garbage = sum(node.metric("rafter_garbage_objects_total") for node in cluster)
             passes = sum(node.metric("rafter_defragmentations_total") for node in cluster)
-            click.echo(f"{garbage:.0f} objects in reference cycles, {passes:.0f} defragmentations")
+            say(f"{garbage:.0f} objects in reference cycles, {passes:.0f} defragmentations")
+            say("comparing the replicas")
             check = wait_for(lambda: complete_check(cluster), "all replicas are checked", 600)
             compared = compare_with_fresh(cluster)
         finally:
             logs = "".join(node.log() for node in cluster)
             (output / "nodes.log").write_text(logs)
-    labels = [(fraction, action.__name__.replace("_", " ")) for fraction, action in EVENTS]
+    labels = [(fraction, label(action)) for fraction, action in EVENTS]
     (output / "soak.svg").write_text(plot(series, labels, minutes))
     problems = re.findall(".*Traceback.*", logs) + [check.stdout + check.stderr] * bool(
         check.returncode

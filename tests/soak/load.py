@@ -5,7 +5,7 @@ import itertools
 import random
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 
 import redis
 
@@ -23,10 +23,13 @@ redis.call('INCR', 'account:' .. ARGV[2])"""
 DOCUMENTS = 2000
 
 
-def prepare(client, sessions):
+def preparing(client, sessions):
+    """Write the data. Yields the number of sessions so far, now and then."""
     client.execute_command("RAFTER.FEED CREATE session-changes MATCH session:*")
     client.execute_command("FT.CREATE documents PREFIX 1 document: SCHEMA body TEXT")
     for first in range(0, sessions, 1000):
+        if first % 50_000 == 0:
+            yield first
         write_sessions(client, range(first, min(first + 1000, sessions)))
 
 
@@ -84,7 +87,7 @@ def run(ports, sessions, end_seconds):
         first %= len(clients)
         clients = itertools.cycle(clients[first:] + clients[:first])
         client, has_succeeded = next(clients), False
-        while (began := time.monotonic()) < end_seconds:
+        while (began := time.monotonic()) < end_seconds and not mirror.is_over:
             try:
                 request(client)
                 has_succeeded = True
@@ -99,10 +102,10 @@ def run(ports, sessions, end_seconds):
     requests = read, write, limit, transfer, transfer, search, audit, visit
     rates = 50, 25, 20, 5, 5, 5, 1, 20
     with ThreadPoolExecutor(len(requests) + 1) as pool:
-        mirroring = pool.submit(asyncio.run, mirror.run())
-        try:
-            [*pool.map(repeat, requests, rates, itertools.count())]
-        finally:
-            mirror.is_over = True
-        mirroring.result()
+        clients = [pool.submit(repeat, *each) for each in zip(requests, rates, itertools.count())]
+        clients.append(pool.submit(asyncio.run, mirror.run()))
+        ended = wait(clients, return_when=FIRST_COMPLETED).done
+        mirror.is_over = True
+        for client in (*ended, *clients):
+            client.result()
     return latencies, dict(errors), mirror.sequence
