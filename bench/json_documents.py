@@ -62,7 +62,8 @@ def fields(size_bytes: int) -> bytes:
     return b"{%b}" % b",".join([b'"f%08d":"abcdefgh"' % n for n in range(size_bytes // 23 - 1)])
 
 
-def _cpu_seconds(pid: int) -> float:
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of all threads of a process."""
     tasks = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(each.read_text().split()[0]) for each in tasks) / 1e9
 
@@ -94,13 +95,13 @@ def cpu_ratios(port: int, pid: int, requests: int, is_embedding: bool) -> Iterat
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(RawClient(port)) for _ in range(CLIENTS)]
         for name, make in [*loads.items()] * ROUNDS:
-            before = _cpu_seconds(pid)
+            before = cpu_seconds(pid)
             for first in range(0, requests, CLIENTS):
                 for number, client in enumerate(clients, first):
                     client.send(make(number))
                 for client in clients:
                     _checked(client.reply())
-            spent[name].append((_cpu_seconds(pid) - before) / requests)
+            spent[name].append((cpu_seconds(pid) - before) / requests)
     for name in ("set", "get"):
         plain, ours = spent[name], spent[f"json_{name}"]
         ratio = statistics.median([a / b for a, b in zip(ours, plain, strict=True)])
@@ -175,7 +176,7 @@ def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
             commands = [[b"SET", b"k", b"$", b'{"v":%b,"n":1}' % make(size_bytes)]]
             commands += [each.encode().split() for each in ("GET k $", "SET k $.n 2", *lines)]
             for name, *words in [*commands, [b"DEL", b"k"]]:
-                before = _cpu_seconds(pid)
+                before = cpu_seconds(pid)
                 with probed_node.probing(node.directory, node.node) as seen:
                     _call(client, b"JSON." + name, *words)
                     time.sleep(0.3)
@@ -183,7 +184,7 @@ def pauses(cluster: Cluster, size_bytes: int) -> Iterator[Figure]:
                 goal = f"<= {PAUSE_TARGET_MS:.0f}"
                 yield Figure(f"pause, {shape}: {title}", seen[0].held_max_ms, "ms", goal)
                 if name == b"SET":
-                    yield Figure(f"CPU, {shape}: {title}", _cpu_seconds(pid) - before, "s", "")
+                    yield Figure(f"CPU, {shape}: {title}", cpu_seconds(pid) - before, "s", "")
 
 
 def _on_node(part: str, options: argparse.Namespace) -> list[Figure]:

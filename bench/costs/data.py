@@ -65,6 +65,7 @@ KINDS: dict[str, Callable[[int], Iterator[str]]] = {
     "moving stream": _stream,
     "capped stream": lambda size: _stream(size, has_group=False),
     "document": _document,
+    "filter": lambda size: _members(f"BF.INSERT {{k}} CAPACITY {2 * size} ITEMS", "{m}", size),
     "search index": _indexed,
     "keys": lambda size: _members("MSET", "{m} {n}", size),
     "server": lambda _: iter([]),
@@ -72,7 +73,7 @@ KINDS: dict[str, Callable[[int], Iterator[str]]] = {
 """The commands that create the value `{k}` of a size: its members, or tens of bytes."""
 SIZELESS = ("word", "server")
 KEYLESS = ("keys", "server")
-ONLY_IN_RAFTER = ("document", "search index")
+ONLY_IN_RAFTER = ("document", "filter", "search index")
 """The Redis of `make servers` has no modules."""
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX
+from rafter_kv.data.values.collection import Value
 from rafter_kv.results import Arguments
 
 UNLIMITED: Final = 1 << 60
@@ -57,6 +58,16 @@ class Bound:
     def __init__(self) -> None:
         self.total_bytes = 0
         """What the commands may add beyond their estimate. Rules increase it."""
+        self.notes: dict[bytes, object] = {}
+        """By key: what a rule remembers of the earlier commands."""
+
+    def stored_values(self, key: bytes) -> list[Value]:
+        """Return the values of a key in all databases, before the earlier commands."""
+        raise NotImplementedError
+
+    def may_be_replaced(self, key: bytes) -> bool:
+        """Return whether the earlier commands may have stored any value in a key."""
+        raise NotImplementedError
 
     def source_bytes(self, key: bytes) -> int:
         """Return the largest size of a key after the earlier commands."""

@@ -98,6 +98,8 @@ def encode_into(
             if value is not outcome:
                 outcome, line = value, _line(value)
             parts.append(line)
+        elif type(value) is bool:
+            parts.append(_boolean(value, protocol > 2))
         else:
             encoder = value if isinstance(value, Encoder) else Encoder(value, protocol)
             budget_bytes = encoder.write(parts, budget_bytes)
@@ -297,14 +299,20 @@ def _line(value: str) -> bytes:
     return value.encode("utf-8", "surrogateescape") + b"\r\n"
 
 
+def _boolean(value: bool, is_new: bool) -> bytes:
+    if is_new:
+        return b"#t\r\n" if value else b"#f\r\n"
+    return b":1\r\n" if value else b":0\r\n"
+
+
 def _scalar(value: object, is_new: bool) -> bytes:
     if value is None:
         return b"_\r\n" if is_new else b"$-1\r\n"
     if isinstance(value, float):
         text = double_text(value)
         return b",%b\r\n" % text if is_new else _bulk(text)
-    if isinstance(value, bool) and is_new:
-        return b"#t\r\n" if value else b"#f\r\n"
+    if isinstance(value, bool):
+        return _boolean(value, is_new)
     if isinstance(value, int):
         return b":%d\r\n" % value
     if isinstance(value, str):

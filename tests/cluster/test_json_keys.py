@@ -221,9 +221,14 @@ def test_libraries_find_the_module(client: Any) -> None:
     assert client.module_list() == [
         {b"name": b"ReJSON", b"ver": 20800, b"path": b"", b"args": []},
         {b"name": b"search", b"ver": 21000, b"path": b"", b"args": []},
+        {b"name": b"bf", b"ver": 20800, b"path": b"", b"args": []},
     ]
     modules = client.info("modules")["modules"]
-    assert {each["name"]: each["ver"] for each in modules} == {"ReJSON": 20800, "search": 21000}
+    assert {each["name"]: each["ver"] for each in modules} == {
+        "ReJSON": 20800,
+        "search": 21000,
+        "bf": 20800,
+    }
     assert b"json.get" in client.command_list(module="ReJSON")
 
 

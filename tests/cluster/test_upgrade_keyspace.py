@@ -48,7 +48,7 @@ def batches(seed: int, sizes: tuple[int, ...], level: int = 2) -> Iterator[list[
     for size in sizes:
         yield [[b"SET", key, key, b"PX", b"%d00" % draw.randint(1, 3)] for key in crowded]
         yield [[b"SCAN", b"%d" % draw.randrange(2 << 24), b"COUNT", b"%d" % n] for n in (1, 9, 300)]
-        for kind in sorted(TEMPLATES.keys() - {"script", "json", "search"}):
+        for kind in sorted(TEMPLATES.keys() - {"script", "json", "bloom", "search"}):
             keys = [f"{kind}:{size}:{number}".encode() for number in range(2)]
             for key in keys:
                 yield [expand(each, draw, [key], size, NOW_MS) for each in filling(kind, size)]

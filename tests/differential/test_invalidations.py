@@ -23,7 +23,7 @@ READS = [
     [*name.split(b"|"), *(b"%d" % n for n in range(1, abs(spec.arity) - name.count(b"|")))]
     for name, spec in DATA_COMMANDS.items()
     if not (spec.is_write or name.startswith(b"RAFTER."))
-    and spec.group not in ("json", "search")  # that Redis has no modules
+    and spec.group not in ("json", "bf", "search")  # that Redis has no modules
 ] + [b"XREAD STREAMS a b 0 0".split()]
 CONTEXTS = {
     "plain": lambda command: [command],

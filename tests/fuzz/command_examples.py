@@ -73,6 +73,10 @@ _JSON = """JSON.SET k $ {"a":[1,2.5,[3]],"n":1,"s":"x","b":true}; JSON.SET k $.n
     JSON.ARRAPPEND k $..* 1 2; JSON.ARRINSERT k $.a 1 2; JSON.ARRINDEX k $.a 1 0 5; JSON.OBJKEYS k;
     JSON.ARRPOP k $.a 1; JSON.ARRTRIM k $..* 1 2; JSON.ARRLEN k .a; JSON.OBJLEN k $"""
 
+_BLOOM = """BF.RESERVE k 0.01 2 EXPANSION 2; BF.ADD k 1; BF.MADD k 2 3 4; BF.EXISTS k 1; BF.CARD k;
+    BF.INSERT j CAPACITY 1 ERROR 0.1 NONSCALING ITEMS 1 2; BF.MEXISTS k 1 5; BF.INFO k SIZE;
+    BF.SCANDUMP k 0; BF.SCANDUMP k 1; BF.LOADCHUNK k 9 12345678"""
+
 _COLLECTIONS = {
     "PFADD": _HYPERLOGLOG,
     "HSET": _HASH,
@@ -86,6 +90,7 @@ _SMALL = [
     "GEOADD k 1 1 a 2 2 b" + _GEO,
     *[_STREAM] * 3,
     _JSON,
+    _BLOOM,
     *(f"{add} k 1 2 3 4{commands}" for add, commands in _COLLECTIONS.items()),
 ]
 _LARGE = [f"{add} k {_MANY}{commands}" for add, commands in _COLLECTIONS.items()]

@@ -14,7 +14,7 @@ DIFFERENCES = PAGE.with_name("redis-differences.md")
 TITLES = {
     "generic": "Keys", "string": "Strings", "hash": "Hashes", "list": "Lists", "set": "Sets",
     "sorted-set": "Sorted sets", "stream": "Streams", "bitmap": "Bitmaps", "geo": "Geospatial",
-    "hyperloglog": "HyperLogLog", "json": "JSON", "pubsub": "Pub/Sub",
+    "hyperloglog": "HyperLogLog", "json": "JSON", "bf": "Bloom filters", "pubsub": "Pub/Sub",
     "transactions": "Transactions",
     "scripting": "Scripts", "connection": "Connections", "server": "Server", "cluster": "Cluster",
 }  # fmt: skip
@@ -37,7 +37,8 @@ LEFT_OUT = {
         "Use `rafter-cli node` and `rafter-cli reshard`",
     "`SHUTDOWN`": "Send SIGTERM, or use `systemctl stop`",
     "`MODULE LOAD`, `LOADEX`, `UNLOAD`":
-        "Modules cannot be loaded. [JSON](json.md) and [search](search.md) are built in",
+        "Modules cannot be loaded. [JSON](json.md), [search](search.md) and "
+        "[Bloom filters](bloom-filters.md) are built in",
     "`SCRIPT DEBUG`, `PFDEBUG`, `PFSELFTEST`": "Debugging aids that depend on Redis internals",
 }  # fmt: skip
 """Unsupported Redis 7.4 commands, with the reason or an alternative."""

@@ -34,6 +34,9 @@ OPTIONS = {
     "XREADGROUP GROUP g c CLAIM 1 STREAMS k >": 4,
     "JSON.GET k INDENT a NEWLINE b SPACE c NOESCAPE": 5,
     "JSON.GET k FORMAT STRING FORMAT STRINGS FORMAT EXPAND": 6,
+    "BF.INSERT k CAPACITY 1 ERROR 0.1 EXPANSION 1 NOCREATE NONSCALING ITEMS a": 7,
+    "BF.INFO k SIZE": 7,
+    "BF.INFO k FILTERS": 7,
 }
 """Commands with an option that raises their level. Every unreleased option needs one."""
 

@@ -24,7 +24,7 @@ from rafter_kv.data.commands.plain_values import (
 from rafter_kv.data.commands.stream_access import has_new_options
 from rafter_kv.data.growth_rules import Bound, Estimate, Expands
 from rafter_kv.data.rdb.errors import FooterError, RdbError
-from rafter_kv.data.rdb.inflation import glance_at, inflated_bytes
+from rafter_kv.data.rdb.inflation import glance_at, inflated_bytes, is_filter
 from rafter_kv.data.rdb.modules import UnreadEncodingError
 from rafter_kv.data.rdb.payload import (
     dump,
@@ -176,7 +176,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
         if value is None:
             value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
-        return _refusal(error, is_too_early)
+        return _refusal(error, payload, is_too_early)
     if is_too_early:
         return _BAD_DATA
     # Only decompression is bound by the setting: a longer string may be moving between groups.
@@ -197,10 +197,14 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     return OK
 
 
-def _refusal(error: RdbError, is_too_early: bool) -> str:
-    if isinstance(error, UnreadEncodingError) and not is_too_early:
-        return _BINARY_DOCUMENT
-    return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
+def _refusal(error: RdbError, payload: bytes, is_too_early: bool) -> str:
+    if isinstance(error, FooterError):
+        return _BAD_FOOTER
+    if is_too_early:
+        return _BAD_DATA
+    if is_filter(payload):
+        return f"{_BAD_DATA}: {error}"
+    return _BINARY_DOCUMENT if isinstance(error, UnreadEncodingError) else _BAD_DATA
 
 
 def _small_value(payload: bytes, may_be_dense: bool) -> Value | None:
@@ -231,6 +235,10 @@ def _loaded(payload: bytes, ahead_ms: int, has_stream_options: bool) -> Incremen
     parts: Iterator[PlainValue]
     if len(payload) > _WHOLE_BYTES_MAX:
         parts = yield from load_in_slices(payload, _PART_BYTES)
+    elif payload.startswith(_CONVERTED) and is_filter(payload[len(_CONVERTED) :]):
+        # The prefix hides it from `level_of`. A wrong footer takes precedence, as it always has.
+        yield from load_in_slices(payload[len(_CONVERTED) :], _PART_BYTES)
+        raise RdbError("it is no sorted set")
     else:
         parts = iter([load(payload.removeprefix(_CONVERTED))])
     if ahead_ms:

@@ -24,6 +24,7 @@ from rafter_kv.data.machine.growth import destination_first
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import Databases, count_names, split_database
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX
+from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import Arguments, CommandError
 
@@ -88,6 +89,7 @@ class GrowthBound(Bound):
         self._follows_script = False
         # By key name, in any database: what commands may have added.
         self._added: dict[bytes, int] = {}
+        self._replaced: set[bytes] = set()
 
     def add_all(self, commands: Sequence[Arguments]) -> Incremental[None]:
         """Account for the commands of a batch. Of many plain ones, only the names are looked at."""
@@ -151,7 +153,16 @@ class GrowthBound(Bound):
             )
         return repeats * size_bytes
 
+    def stored_values(self, key: bytes) -> list[Value]:
+        values = [keyspace.table.get(key) for keyspace in self._databases.used()]
+        return [value for value in values if value is not None]
+
+    def may_be_replaced(self, key: bytes) -> bool:
+        self.has_sources = True
+        return self._follows_script or key in self._replaced
+
     def store(self, key: bytes, size_bytes: int) -> None:
+        self._replaced.add(key)
         self._added[key] = max(self._added.get(key, 0), size_bytes)
 
     def extend(self, key: bytes, size_bytes: int) -> None:

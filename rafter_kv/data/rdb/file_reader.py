@@ -10,9 +10,10 @@ from typing import BinaryIO, Final
 
 from rafter_kv.data.rdb.errors import RdbError, RdbFileError
 from rafter_kv.data.rdb.modules import (
-    DOCUMENT_ID,
     INDEX_TYPES,
     JSON_TYPE,
+    UnreadEncodingError,
+    next_module_type,
     read_module_id,
     skip_module_data,
 )
@@ -22,7 +23,7 @@ from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import Record, ValueType
 from rafter_kv.data.rdb.value_reader import PART_BYTES, check_dialect, read_value, unread_kind
 from rafter_kv.data.rdb.values import Value
-from rafter_kv.data.types.registry import is_empty
+from rafter_kv.data.types.registry import BY_MODULE_TYPE, is_empty
 
 _MAGIC: Final = re.compile(rb"(?:REDIS|VALKEY)([0-9]+)")
 _MAGIC_BYTES: Final = 9
@@ -36,6 +37,7 @@ NAMED_KEYS_MAX: Final = 10
 MODULE_KEYS: Final = "keys of modules"
 ARRAYS: Final = "arrays"
 BINARY_DOCUMENTS: Final = "JSON documents in a binary encoding"
+UNREAD_FILTERS: Final = "Bloom filters that are in an old format, too large or damaged"
 EMPTY_KEYS: Final = "keys without members"
 FUNCTIONS: Final = "libraries of functions"
 INDEXES: Final = "definitions of search indexes"
@@ -153,15 +155,24 @@ class RdbFile:
             self._pass_over_array()
             self._leave_out(ARRAYS, database, key)
             return
-        if kind == ValueType.MODULE and not self._source.is_next(DOCUMENT_ID):
-            is_document = self._pass_over_module_data() == JSON_TYPE
-            if is_document and self._take_binary_document is not None:
-                self._take_binary_document(database, key)
-            else:
-                self._leave_out(BINARY_DOCUMENTS if is_document else MODULE_KEYS, database, key)
+        module_type = next_module_type(self._source) if kind == ValueType.MODULE else None
+        if module_type is not None and module_type not in BY_MODULE_TYPE:
+            self._pass_over_module_data()
+            self._leave_out(MODULE_KEYS, database, key)
             return
-        parts = self._located_parts(read_value(kind, self._source, PART_BYTES))
-        value = next(parts)
+        parts = read_value(kind, self._source, PART_BYTES)
+        try:
+            value = next(parts)
+        except UnreadEncodingError:
+            skip_module_data(self._source)
+            if module_type != JSON_TYPE:
+                self._leave_out(UNREAD_FILTERS, database, key)
+            elif self._take_binary_document is None:
+                self._leave_out(BINARY_DOCUMENTS, database, key)
+            else:
+                self._take_binary_document(database, key)
+            return
+        parts = self._located_parts(parts)
         if is_empty(value):
             self.passed_over[EMPTY_KEYS] += 1
             return

@@ -16,7 +16,14 @@ from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_0, VALKEY_9, Record, ValueType
-from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value, before_redis_8
+from rafter_kv.data.rdb.values import (
+    BloomData,
+    HashData,
+    JsonData,
+    StreamData,
+    Value,
+    before_redis_8,
+)
 from rafter_kv.data.types.registry import write_value
 from rafter_kv.results import finish
 
@@ -62,6 +69,11 @@ class RdbWriter:
             self._begin(kind, entry.key, b"".join(chunks))
             return
         parts = chain([first] if second is None else [first, second], entry.more)
+        if isinstance(first, BloomData):
+            self._begin(ValueType.MODULE, entry.key, b"")
+            for part in parts:
+                self._put(b"".join(write_value(part)[1]))
+            return
         with spooled() as spool:  # the number of members comes before them
             if isinstance(first, HashData):
                 self._add_hash(entry.key, cast("Iterator[HashData]", parts), spool)

@@ -3,7 +3,9 @@
 from collections.abc import Generator
 from typing import Final
 
+from rafter_kv.data.rdb.bloom_filters import read_layers
 from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.data.rdb.modules import BLOOM_TYPE, module_type_of
 from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX
 from rafter_kv.data.rdb.primitives import read_count, read_double_text, read_length, read_string
 from rafter_kv.data.rdb.source import Source
@@ -54,13 +56,18 @@ _ENTRY_ITEMS_MIN: Final = 5
 _BYTES_PER_STEP: Final = 256
 
 
+def is_filter(payload: bytes) -> bool:
+    """Return whether a payload claims to be a Bloom filter."""
+    return payload.startswith(b"\x07") and module_type_of(payload) == BLOOM_TYPE
+
+
 class Inflation:
     """What is known about the size of a payload's value, up to any damage."""
 
     def __init__(self, payload: bytes) -> None:
         self._payload = payload
         self._source = Source(payload, inflated_bytes_max=INFLATED_BYTES_MAX)
-        self._last_compressed = payload.rfind(_COMPRESSED)
+        self._last_compressed = -1 if is_filter(payload) else payload.rfind(_COMPRESSED)
         self.size_bytes = len(payload)
         """The size of the payload, with the strings seen so far decompressed."""
         self._overhead_bytes = _VALUE_OVERHEAD_BYTES
@@ -95,14 +102,22 @@ class Inflation:
                 if kind in _STREAMS:
                     self._overhead_bytes += _GROUP_GROWTH_MAX * (len(self._payload) - source.offset)
             elif kind == ValueType.MODULE:
-                self._skip_member("lls")  # an ID, a tag and the text of a document
-                self._overhead_bytes += _NUMBER_GROWTH_MAX * self.size_bytes
+                self._skip_module_value()
             elif kind in BY_RDB_TYPE:  # without a layout here, assume the worst
                 self._overhead_bytes += _ITEM_BYTES_MAX * len(self._payload)
                 return
         except RdbError:
             pass  # RESTORE reports it
         self._last_compressed = -1
+
+    def _skip_module_value(self) -> None:
+        if is_filter(self._payload):
+            shape, _ = read_layers(self._source)
+            self.size_bytes = max(self.size_bytes, shape.size_bytes)
+            self._overhead_bytes += _ITEM_BYTES_MAX * len(shape.layers)
+        else:
+            self._skip_member("lls")  # an ID, a tag and the text of a document
+            self._overhead_bytes += _NUMBER_GROWTH_MAX * self.size_bytes
 
     def _skip_member(self, layout: str) -> None:
         for part in layout:
@@ -162,7 +177,8 @@ def inflated_bytes(payload: bytes) -> int:
 
     Raises CommandError for a node that would take too long to unpack.
     """
-    return glance_at(payload).size_bytes if _COMPRESSED in payload else len(payload)
+    may_inflate = is_filter(payload) or _COMPRESSED in payload
+    return glance_at(payload).size_bytes if may_inflate else len(payload)
 
 
 def _decompressed_head(data: bytes, size: int) -> bytes:

@@ -12,15 +12,15 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head
-from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head, is_document
+from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head, module_type_of
 from rafter_kv.data.rdb.packed import unpack_listpack
 from rafter_kv.data.rdb.primitives import read_count, read_string, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.stream_writer import write_stream
 from rafter_kv.data.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
 from rafter_kv.data.rdb.value_reader import check_dialect, read_value, unread_kind
-from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value
-from rafter_kv.data.types.registry import BY_RDB_TYPE, is_empty, write_value
+from rafter_kv.data.rdb.values import BloomData, HashData, JsonData, StreamData, Value
+from rafter_kv.data.types.registry import BY_MODULE_TYPE, BY_RDB_TYPE, is_empty, write_value
 from rafter_kv.results import joining
 
 INFLATED_BYTES_MAX: Final = 256 << 20
@@ -69,9 +69,10 @@ def format_level(payload: bytes) -> int:
 def level_of(payload: bytes) -> int:
     """Return the feature level at which all nodes treat the payload of a value alike."""
     level = format_level(payload)
-    is_of_module = bool(payload) and payload[0] == ValueType.MODULE
-    is_typed = is_document(payload) if is_of_module else level > 1
-    data_type = BY_RDB_TYPE.get(payload[0]) if is_typed else None
+    if payload and payload[0] == ValueType.MODULE:
+        data_type = BY_MODULE_TYPE.get(module_type_of(payload))
+    else:
+        data_type = BY_RDB_TYPE.get(payload[0]) if level > 1 else None
     return level if data_type is None else max(level, data_type.level)
 
 
@@ -81,7 +82,7 @@ def dump(value: Value) -> bytes:
     Redis restores it from version 2.6 on, sorted sets from 4.0 and streams from 5.0 on; a stream
     from which entries were removed, or that counts more, needs 7.0, and expiring fields need 7.4.
     The state of XADD IDMP needs 8.6, and entries that XNACK has released need 8.8. A JSON
-    document needs RedisJSON 2 or Valkey's JSON module.
+    document needs RedisJSON 2 or Valkey's JSON module, and a Bloom filter needs RedisBloom.
     """
     kind, chunks = write_value(value)
     version = _VERSIONS.get(kind, REDIS_NEWEST)
@@ -99,12 +100,17 @@ def dump_in_slices(
     """
     chunks: list[bytes] = []
     checksum = kind = 0
+    end = b""
     for part in parts:
         if earliest_ms and isinstance(part, HashData):
             kind, head = ValueType.EXPIRING_HASH, redis_head(count, earliest_ms)
             strings = [redis_fields(part, earliest_ms)]
         elif isinstance(part, JsonData):
             kind, head, strings = ValueType.MODULE, document_head(count), [part.text]
+            end = DOCUMENT_END
+        elif isinstance(part, BloomData):
+            kind, strings = write_value(part)
+            head = b""
         else:
             kind, (_, *strings) = write_value(part)
             head = write_length(count)
@@ -116,7 +122,6 @@ def dump_in_slices(
             for view in views_of(chunk):
                 checksum = crc64(view, checksum)
                 yield STEPS_PER_SLICE
-    end = DOCUMENT_END if kind == ValueType.MODULE else b""
     end += _VERSIONS.get(kind, REDIS_NEWEST).to_bytes(2, "little")
     chunks += (end, crc64(end, checksum).to_bytes(8, "little"))
     return (yield from joining(chunks))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from typing import Final
 
-from rafter_kv.data.rdb.compression import decompress
+from rafter_kv.data.rdb.compression import check_size, decompress, decompressed_chunks
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.source import Source
 
@@ -70,6 +71,33 @@ def read_string(source: Source) -> bytes:
     size = read_length(source)
     source.inflate(size)
     return decompress(source.take(compressed_bytes), size)
+
+
+class StoredString:
+    """The next string of a source, neither copied nor decompressed yet."""
+
+    def __init__(self, source: Source) -> None:
+        head = source.peek(1)[0]
+        self._is_compressed = head == 0xC0 | _COMPRESSED
+        if self._is_compressed:
+            source.take_byte()
+            compressed_bytes, size = read_length(source), read_length(source)
+            check_size(compressed_bytes, size)
+            source.inflate(size)
+            data = source.take_view(compressed_bytes)
+        elif head >= 0xC0:
+            data = memoryview(read_string(source))
+            size = len(data)
+        else:
+            size = read_length(source)
+            data = source.take_view(size)
+        self._data, self.size_bytes = data, size
+
+    def chunks(self) -> Iterable[bytes | memoryview]:
+        """Return its bytes. Iterating may raise RdbError."""
+        if self._is_compressed:
+            return decompressed_chunks(self._data, self.size_bytes)
+        return [self._data]
 
 
 def read_integer(source: Source, size: int) -> int:

@@ -56,11 +56,18 @@ class Source:
         self._at += 1
         return value
 
-    def is_next(self, data: bytes) -> bool:
-        """Return whether `data` follow, without consuming them. Raises RdbError like `take`."""
-        found = self.take(len(data))
-        self._at -= len(data)
-        return found == data
+    def take_view(self, size: int) -> memoryview:
+        """Like `take`, without a copy."""
+        if self._at + size > self._end:
+            self._fill(size)
+        self._at += size
+        return memoryview(self._data)[self._at - size : self._at]
+
+    def peek(self, size: int) -> bytes:
+        """Like `take`, without consuming the bytes."""
+        found = self.take(size)
+        self._at -= size
+        return found
 
     def expect(self, count: int) -> None:
         """Raise RdbError if fewer than `count` bytes can remain."""

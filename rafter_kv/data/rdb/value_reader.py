@@ -11,10 +11,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.data.rdb.modules import next_module_type
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import VALKEY_9, ValueType
 from rafter_kv.data.rdb.values import Value
-from rafter_kv.data.types.registry import BY_RDB_TYPE
+from rafter_kv.data.types.registry import BY_MODULE_TYPE, BY_RDB_TYPE
 
 PART_BYTES: Final = 1 << 20
 
@@ -26,6 +27,13 @@ def read_value(kind: int, source: Source, part_bytes: int = PART_BYTES) -> Itera
     must then discard the earlier parts.
     """
     data_type = BY_RDB_TYPE.get(kind)
+    if data_type is None and kind == ValueType.MODULE:
+        name = next_module_type(source) or "nameless type"
+        data_type = BY_MODULE_TYPE.get(name)
+        if data_type is None:
+            raise RdbError(
+                f"values of modules are not read, except JSON and Bloom filters; this is a {name}"
+            )
     if data_type is None:
         raise RdbError(unread_kind(kind))
     return data_type.load(kind, source, part_bytes)

@@ -53,6 +53,15 @@ class JsonData:
     text: bytes
 
 
+@dataclass
+class BloomData:
+    """The bytes of a Bloom filter from an offset on. Every part has the `Shape.header`."""
+
+    header: bytes
+    offset: int
+    bits: bytes
+
+
 class StreamEntry(NamedTuple):
     """An entry of a stream; `fields` alternates between names, which may repeat, and values."""
 
@@ -145,7 +154,9 @@ class StreamData:
     producers: ProducerData = field(default_factory=ProducerData)
 
 
-Value: TypeAlias = bytes | ListData | SetData | HashData | SortedSetData | StreamData | JsonData
+Value: TypeAlias = (
+    bytes | ListData | SetData | HashData | SortedSetData | StreamData | JsonData | BloomData
+)
 
 
 def before_redis_8(value: Value) -> Value:

@@ -7,6 +7,7 @@ from typing import Any, Final
 from rafter_core.features import ESCAPED_TYPES_LEVEL, FEATURE_LEVEL
 from rafter_kv.data.rdb.types import Record, ValueType
 from rafter_kv.data.types.basic import HASH, LIST, SET, SORTED_SET, STRING
+from rafter_kv.data.types.bloom_filters import BLOOM
 from rafter_kv.data.types.data_type import ESCAPE, STRING_KIND, DataType
 from rafter_kv.data.types.documents import JSON
 from rafter_kv.data.types.streams import STREAM
@@ -19,6 +20,8 @@ BY_CLASS: Final[dict[object, DataType[Any, Any]]] = {LongString: STRING}
 """By the class of a stored or plain value. For one that may be packed, use `type_of`."""
 BY_CODE: Final[dict[int, DataType[Any, Any]]] = {}
 BY_RDB_TYPE: Final[dict[int, DataType[Any, Any]]] = {}
+BY_MODULE_TYPE: Final[dict[str, DataType[Any, Any]]] = {}
+"""Those that share the RDB type MODULE, by name. They are not in BY_RDB_TYPE."""
 KINDS: Final[dict[int, Callable[[], Collection]]] = {}
 """The classes of collections by code."""
 NUMBERS: Final[dict[object, int]] = {}
@@ -41,7 +44,10 @@ def register(data_type: DataType[Any, Any]) -> None:
         raise ValueError(f"the data type {data_type.name!r} cannot be registered: {fault}")
     TYPES[data_type.name] = BY_CLASS[data_type.plain] = data_type
     for rdb_type in data_type.rdb_types:
-        BY_RDB_TYPE[int(rdb_type)] = data_type
+        if rdb_type == ValueType.MODULE:
+            BY_MODULE_TYPE[data_type.name] = data_type
+        else:
+            BY_RDB_TYPE[int(rdb_type)] = data_type
     for code, stored in data_type.classes.items():
         BY_CODE[code] = BY_CLASS[stored] = data_type
         if code != STRING_KIND:
@@ -61,6 +67,8 @@ def _fault(data_type: DataType[Any, Any]) -> str:
     if data_type.event_class not in _EVENT_CLASSES:
         return 'no setting enables its class of events; use "d"'
     for rdb_type in data_type.rdb_types:
+        if rdb_type == ValueType.MODULE and len(data_type.name) != 9:
+            return f"the RDB type {rdb_type} is not free, except for names of nine characters"
         is_skipped = rdb_type == ValueType.ARRAY
         if rdb_type in BY_RDB_TYPE or is_skipped or not 0 <= rdb_type < Record.SLOT:
             return f"the RDB type {rdb_type} is not free"
@@ -103,3 +111,4 @@ register(SET)
 register(SORTED_SET)
 register(STREAM)
 register(JSON)
+register(BLOOM)

@@ -46,7 +46,7 @@ class Collection:
 
     @property
     def is_to_stay(self) -> bool:
-        """Whether its key survives a change: while it has members, and always for a stream."""
+        """Whether its key survives a change: while it has members, unless it may be empty."""
         return len(self) > 0
 
     @property
@@ -119,8 +119,8 @@ class Collection:
     def take_part(self, part: list[Any]) -> None:
         """Load the next list of `image_parts` into an initially empty collection.
 
-        Any one of the lists can also be loaded alone, as a restore does, except for a stream.
-        Raises ValueError or TypeError for a malformed part.
+        Any one of the lists can also be loaded alone, as a restore does, except for a stream or
+        a Bloom filter. Raises ValueError or TypeError for a malformed part.
         """
         raise NotImplementedError
 

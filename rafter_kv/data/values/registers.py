@@ -19,6 +19,7 @@ from mypy_extensions import i64
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import Incremental
 from rafter_kv.data.values.kernels import KERNELS
+from rafter_kv.data.values.murmur import murmur_hash_64a
 from rafter_kv.data.values.sparse_registers import (
     ALL_ZERO,
     REGISTERS,
@@ -61,9 +62,6 @@ _DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012345678
 _FROM_DIGITS: Final = bytes(max(_DIGITS.find(byte), 0) for byte in range(256))
 _TO_DIGITS: Final = _DIGITS * 4
 _HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS, "little")
-
-_FACTOR: Final = -4132994306676758123
-"""0xC6A4A7935BD1E995 as a signed number."""
 
 
 def is_valid(value: bytes) -> bool:
@@ -301,34 +299,3 @@ def _tau(share: float) -> float:
         factor *= 0.5
         total -= math.pow(1 - share, 2) * factor
     return total / 3
-
-
-def _mixed(number: i64) -> i64:
-    return number ^ number >> 47 & 0x1FFFF
-
-
-def _word(data: bytes, begin: i64, end: i64) -> i64:
-    word: i64 = 0
-    while end > begin:
-        end -= 1
-        word = word << 8 | data[end]
-    return word
-
-
-def murmur_hash_64a(data: bytes, seed: int) -> int:
-    """Return MurmurHash64A, the hash of Redis's HyperLogLog, as an int of 64 bits.
-
-    Compiled, `i64` wraps around; interpreted, it grows. The lowest 64 bits are the same, and no
-    result depends on others.
-    """
-    size: i64 = len(data)
-    digest: i64 = i64(seed) ^ size * _FACTOR
-    at: i64 = 0
-    while at + 8 <= size:
-        digest = (digest ^ _mixed(_word(data, at, at + 8) * _FACTOR) * _FACTOR) * _FACTOR
-        digest = (digest >> 32 & 0xFFFFFFFF) << 32 | digest & 0xFFFFFFFF
-        at += 8
-    if at < size:
-        digest = (digest ^ _word(data, at, size)) * _FACTOR
-    digest = _mixed(_mixed(digest) * _FACTOR)
-    return int(digest >> 32 & 0xFFFFFFFF) << 32 | int(digest & 0xFFFFFFFF)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rafter_core.features import JSON_LEVEL, SEARCH_LEVEL
+from rafter_core.features import BLOOM_LEVEL, JSON_LEVEL, SEARCH_LEVEL
 from rafter_kv.data.commands.declare import VARIES_IN_ORDER
 from rafter_kv.server.commands.local_command import server_commands
 
@@ -27,6 +27,7 @@ class Module(NamedTuple):
 MODULES: Final = (
     Module("ReJSON", 20800, b"JSON.", JSON_LEVEL),
     Module("search", 21000, b"FT.", SEARCH_LEVEL),
+    Module("bf", 20800, b"BF.", BLOOM_LEVEL),
 )
 
 local: Final = server_commands(group="server")

@@ -13,7 +13,7 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.data.rdb.file_reader import Entry
-from rafter_kv.data.rdb.values import StreamData, StreamEntry, Value
+from rafter_kv.data.rdb.values import BloomData, StreamData, StreamEntry, Value
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.feed_set import FeedSet
 from rafter_kv.data.state.image_frames import FrameKind
@@ -21,6 +21,7 @@ from rafter_kv.data.state.table.records import decode, kinds_in
 from rafter_kv.data.types.data_type import STRING_KIND
 from rafter_kv.data.types.registry import BY_CLASS, BY_CODE, KINDS
 from rafter_kv.data.types.streams import plain_stream
+from rafter_kv.data.values.bloom_filter import BloomFilter
 from rafter_kv.data.values.collection import Value as StoredValue
 from rafter_kv.data.values.entry_chunk import unpack_fields
 from rafter_kv.data.values.packed_collection import PackedCollection
@@ -156,6 +157,8 @@ def _values(
         value = KINDS[number]()
         if isinstance(value, Stream):
             yield _part_of_stream(part, is_last, stream)
+        elif isinstance(value, BloomFilter):
+            yield BloomData(*part)
         else:
             value.take_part(part)
             yield with_moved_deadlines(plain_value(value), -ahead_ms)

@@ -16,6 +16,7 @@ from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from rafter_kv.data.bloom_shape import FULL
 from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data.commands.plain_values import keep_parts, plain_parts, plain_value
 from rafter_kv.data.machine.effects import begin_command
@@ -85,6 +86,7 @@ class AppendOnly:
         self._databases = Databases()
         self._names: set[bytes] = set()
         self._json_names: set[bytes] = set()  # the keys of JSON commands
+        self._filter_names: set[bytes] = set()
         self._holds_all = False
         self._start = 0  # of the commands in the first file
         if base := self._base():
@@ -123,7 +125,7 @@ class AppendOnly:
             file,
             self._sizes[0],
             may_be_base=True,
-            is_chosen=self._is_chosen,
+            is_chosen=self._check_left_out,
             take_binary_document=take_binary_document,
         )
 
@@ -142,6 +144,8 @@ class AppendOnly:
                 self._names.update(spec.keys(command))
                 if command[0].startswith(b"JSON."):
                     self._json_names.update(spec.keys(command))
+                elif spec.group == "bf":
+                    self._filter_names.update(spec.keys(command))
                 self._holds_all |= spec.is_keyless or bool(spec.patterns(command))
         if unknown:
             raise _not_replayable(", ".join(sorted(unknown)))
@@ -159,6 +163,13 @@ class AppendOnly:
                 self._change_libraries(command)
             elif not is_about_indexes(command):
                 self._execute(database, command)
+
+    def _check_left_out(self, database: int, key: bytes) -> bool:
+        """Return whether a key that is not read is chosen."""
+        is_chosen = self._is_chosen is None or self._is_chosen(database, key)
+        if is_chosen and key in self._filter_names:  # they would make one without its older items
+            raise _not_replayable("commands on a Bloom filter whose format is not read")
+        return is_chosen
 
     def _check_binary_document(self, _database: int, key: bytes) -> None:
         if key in self._json_names:
@@ -178,8 +189,9 @@ class AppendOnly:
         result = begin_command(keyspace, permitted([spec.name, *command[1:]]), now_ms)
         if isinstance(result, LongCommand):
             result = finish(result.executed())
-        # The entry of an XIDMPRECORD may have been trimmed.
-        if isinstance(result, str) and is_error(result) and spec.name != b"XIDMPRECORD":
+        # The entry of an XIDMPRECORD may have been trimmed. A full filter ignores additions.
+        is_harmless = spec.name == b"XIDMPRECORD" or result == FULL
+        if isinstance(result, str) and is_error(result) and not is_harmless:
             raise _not_replayable(f"{spec.name.decode()} ({result[1:]})")
 
     def _change_libraries(self, command: list[bytes]) -> None:

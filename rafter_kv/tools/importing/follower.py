@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Final
@@ -18,9 +19,11 @@ from typing import Final
 from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
+from rafter_kv.data.rdb.bloom_filters import read_layers
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.modules import is_document
+from rafter_kv.data.rdb.modules import BLOOM_TYPE, JSON_TYPE, module_type_of
 from rafter_kv.data.rdb.payload import load
+from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.tools.importing.eviction_check import (
     KeysMissing,
@@ -36,6 +39,7 @@ from rafter_kv.tools.importing.import_commands import (
     Command,
     batches,
     commands_of,
+    name_beside,
 )
 from rafter_kv.tools.importing.importer import PATIENCE_SECONDS, fitted, has_stream_options
 from rafter_kv.tools.importing.key_copies import (
@@ -275,11 +279,13 @@ class Follower:
             values = [] if original.payload is None else [load(original.payload)]
         except RdbError as error:
             return str(error)
-        making = commands_of(key, (patiently(partial(fitted, self._target, v)) for v in values))
-        expiry: list[Command] = (
-            [[b"PEXPIREAT", key, original.expires_ms]] if original.expires_ms else []
-        )
-        for batch in batches(chain([[b"DEL", key]], making, expiry)):
+        # A half-loaded filter would deny items that it has.
+        name = name_beside(key) if module_type_of(original.payload or b"") == BLOOM_TYPE else key
+        making = commands_of(name, (patiently(partial(fitted, self._target, v)) for v in values))
+        ending: list[Command] = [] if name == key else [[b"RENAME", name, key]]
+        if original.expires_ms:
+            ending.append([b"PEXPIREAT", key, original.expires_ms])
+        for batch in batches(chain([[b"DEL", *dict.fromkeys([key, name])]], making, ending)):
             if errors := self._writer.write([(database, command) for command in batch]):
                 return errors[0]
         (copy,) = read_target(self._target, database, [key])
@@ -290,8 +296,12 @@ class Follower:
 
 
 def _is_unsupported(payload: bytes | None) -> bool:
-    if not payload or is_document(payload):
+    if not payload or module_type_of(payload) == JSON_TYPE:
         return False
+    if module_type_of(payload) == BLOOM_TYPE:
+        with suppress(RdbError):
+            read_layers(Source(payload[1:]))
+            return False
     return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
 
 

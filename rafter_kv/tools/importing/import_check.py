@@ -16,6 +16,7 @@ from rafter_kv.data.rdb.file_reader import (
     INDEXES,
     MODULE_KEYS,
     NAMED_KEYS_MAX,
+    UNREAD_FILTERS,
     Entry,
 )
 from rafter_kv.data.rdb.values import JsonData
@@ -98,6 +99,8 @@ def unsupported_text(passed_over: Mapping[str, int]) -> str:
     faults = []
     if count := passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0):
         faults.append(f"{count:,} keys have types that rafter lacks")
+    if count := passed_over.get(UNREAD_FILTERS, 0):
+        faults.append(f"{count:,} keys are {UNREAD_FILTERS}")
     if count := passed_over.get(BINARY_DOCUMENTS, 0):
         faults.append(
             f"{count:,} JSON documents have a binary encoding, as in Redis 8.8, and can be "

@@ -12,7 +12,7 @@ from typing import BinaryIO
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.data.rdb.file_reader import Entry, RdbFile
-from rafter_kv.data.rdb.modules import is_document
+from rafter_kv.data.rdb.modules import JSON_TYPE, module_type_of
 from rafter_kv.data.rdb.payload import load
 from rafter_kv.tools.importing.import_check import DATABASES
 from rafter_kv.tools.importing.import_commands import BATCH_BYTES_MAX, BATCH_COMMANDS_MAX
@@ -34,7 +34,7 @@ def read_sync_file(
         while keys:
             copies = read_source(source, page_database, keys, expiry)[2]
             for key, (payload, expires_ms) in zip(keys, copies, strict=False):
-                if payload is not None and is_document(payload):
+                if payload is not None and module_type_of(payload) == JSON_TYPE:
                     add(Entry(page_database, key, expires_ms, load(payload), iter(())))
             del keys[: len(copies)]
 

@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.batch import Batch
+from rafter_kv.data.bloom_shape import new_shape
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.rdb.payload import dump
 from rafter_kv.data.rdb.primitives import write_length
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import SetData, StreamData, StreamEntry
-from rafter_kv.results import OK
+from rafter_kv.results import OK, OUT_OF_MEMORY
 from rafterd.multiraft.routing.requests import Request
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench, script
 from tests.kv.data.rdb.kit import compressed, sealed
@@ -31,6 +32,7 @@ class Limited(ScriptBench):
         self.send(
             "fill", "SETRANGE string 200000 x", [b"SET", b"dense", b"HYLL" + bytes(12300)],
             [b"RPUSH", b"list", bytes(200_000), b"short"],
+            "BF.INSERT filter CAPACITY 4 EXPANSION 32000 ITEMS a b c d",
             "SADD set " + " ".join(map(str, range(900))),
             *[f"XADD stream {number} f v" for number in range(1, 900)],
         )  # fmt: skip
@@ -81,6 +83,10 @@ WAYS: dict[str, tuple[int, Callable[[int], list[Command]]]] = {
     "wildcards": (12, multiplying("JSON.SET")),
     "wildcards that append": (12, multiplying("JSON.ARRAPPEND")),
     "wildcards in another key": (12, multiplying("JSON.MSET other $ 1")),
+    "reserved filters": (12, lines("BF.RESERVE c# 0.01 145000")),
+    "filters with items": (12, lines("BF.INSERT c# CAPACITY 145000 ITEMS a")),
+    "new layers": (12, lines("BF.RESERVE c# 0.01 4 EXPANSION 32000;BF.MADD c# a b c d e")),
+    "layers of copies": (12, lines("COPY filter c#;BF.ADD c# e")),
     "copies": (12, lines("COPY string c#")),
     "copies in another database": (12, lines("COPY string c# DB 1")),
     "moved values": (12, lines("SETRANGE c# 200000 x;MOVE c# 1")),
@@ -253,3 +259,18 @@ def test_a_step_that_is_renumbered_during_its_dry_run_keeps_the_new_session() ->
     bench.service.submit(Request(Batch(1, 99, 1, 1, steps, None), ticket, 2, COORDINATOR))
     assert bench.settle() == {"step": 900}
     assert bench.machine.sessions.last_sequence(99) == 1
+
+
+def test_only_a_new_item_is_refused_if_the_next_layer_of_a_filter_does_not_fit() -> None:
+    bench = Limited()
+    bench.results("BF.INSERT k CAPACITY 2 ERROR 1e-99 EXPANSION 32000 ITEMS a")
+    bench.send("earlier", "BF.ADD k b")  # still pending when the next one is admitted
+    assert bench.results("BF.ADD k c") == [True, OUT_OF_MEMORY]
+    assert bench.results("BF.ADD k a", "BF.INSERT k CAPACITY 99999999 ITEMS b") == [False, [False]]
+    assert bench.results("BF.RESERVE k 0.01 99999999") == ["-ERR item exists"]
+
+
+def test_a_filter_that_does_not_fit_is_refused_alone() -> None:
+    header = new_shape(0.01, 10**9, 2, True).header()
+    commands: list[Command] = ["BF.RESERVE a 0.01 999999999", [b"BF.LOADCHUNK", b"b", b"1", header]]
+    assert Limited().results(*commands, "BF.ADD c 1") == [OUT_OF_MEMORY, OUT_OF_MEMORY, True]

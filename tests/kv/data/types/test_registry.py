@@ -179,6 +179,7 @@ WRITES = {
     "stream with groups": ["XADD k 1-{n} field {text}", "XGROUP|CREATE CREATE k g{n} 0",
                            "XREADGROUP GROUP g{n} me COUNT 1 STREAMS k >"],
     "ReJSON-RL": ['JSON.MERGE k $ {{"{n}":"{text}"}}'],
+    "MBbloom--": ["BF.INSERT k CAPACITY 2 EXPANSION 140 ERROR 1e-9 ITEMS {n}{text}"],
     "tally": ["TADD k {n}{text} {n}"],
 }  # fmt: skip
 """For each type, the commands that add member `n`. The first word of a title names the type."""

@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.data.values.registers import murmur_hash_64a
+from rafter_kv.data.values.murmur import murmur_hash_64a
 
 
 @pytest.mark.parametrize(

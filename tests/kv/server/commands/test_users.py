@@ -37,7 +37,7 @@ def test_replies_are_those_of_a_redis_without_users(
             assert client.command(*command) == theirs.command(*command), words
         # That Redis has no modules, which add their categories at the end.
         ours, others = (each.command(b"ACL", b"CAT").split()[2::2] for each in (client, theirs))
-        assert ours == [*others, b"json", b"search"]
+        assert ours == [*others, b"json", b"bloom", b"search"]
 
 
 def test_a_category_has_its_commands_and_subcommands(client: RawClient) -> None:
