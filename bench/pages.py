@@ -14,6 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from bench.figures import Figure
+from rafter_core.release import VERSION
 from rafter_kv.compilation import is_compiled
 
 ROOT = Path(__file__).parents[1]
@@ -41,7 +42,8 @@ def machine() -> str:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     return (
         f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), "
-        f"Python {platform.python_version()}, {'compiled' if is_compiled() else 'interpreted'}"
+        f"Python {platform.python_version()}, rafter {VERSION}, "
+        f"{'compiled' if is_compiled() else 'interpreted'}"
     )
 
 
