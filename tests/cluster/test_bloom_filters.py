@@ -1,5 +1,6 @@
 """Bloom filters on real nodes, through the `bf()` of redis-py."""
 
+import subprocess
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
@@ -10,8 +11,14 @@ import redis
 
 from tests.cluster.backups import cli
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.workload import connect
+from tests.kv.data.rdb.redis_values import ask
+from tests.kv.tools.cli.kit import following
+from tests.kv.tools.importing.imports import AT_ONCE
+from tests.support.redis_server import RealRedis, running_redis
 from tests.support.scale import scaled
+from tests.support.tools import need, need_tool
 from tests.support.waiting import wait_for
 
 LATER_MS = 4_000_000_000_123
@@ -91,6 +98,47 @@ def test_files_keep_every_bit(
     cli(cluster, load, str(tmp_path / "file")).check_returncode()
     assert [*map(client.dump, "abc")] == dumps
     assert (client.dbsize(), client.pexpiretime("a")) == (3, LATER_MS)
+
+
+@pytest.fixture
+def source(client: Any, tmp_path: Path) -> Iterator[RealRedis]:
+    """A Redis with a stand-in for the module, and the filters `a` and `b`."""
+    code, module = Path(__file__).parents[1] / "support/bloom_module.c", tmp_path / "bloom.so"
+    subprocess.run([need("cc"), "-fPIC", "-shared", code, "-o", module], check=True)
+    settings = (*AT_ONCE, "--loadmodule", str(module))
+    with running_redis(tmp_path, *settings, program=need_tool("redis-server")) as server:
+        for key, capacity in ("a", 1_000_000), ("b", 100):
+            client.bf().insert(key, ["old"], capacity)
+            ask(server, "RESTORE", key, LATER_MS, client.dump(key), "ABSTTL")
+        client.flushall()
+        yield server
+
+
+def test_a_live_import_copies_filters_and_repairs_one_that_differs(
+    cluster: Cluster, client: Any, source: RealRedis, tmp_path: Path
+) -> None:
+    log = tmp_path / "log"
+    with following(cluster.endpoints, f"redis://{HOST}:{source.port}", log, "--skip-unsupported"):
+        ask(source, "BF.ADD", "a", "only counted")
+    assert " 1 copied again; finished" in log.read_text()
+    assert [client.bf().mexists(key, "old", "only counted") for key in "ab"] == [[1, 0]] * 2
+    assert (client.bf().card("a"), client.dbsize(), client.pexpiretime("a")) == (2, 2, LATER_MS)
+
+
+@pytest.mark.long
+def test_a_live_import_can_still_skip_filters_below_their_level(
+    source: RealRedis, tmp_path: Path
+) -> None:
+    old, log = Cluster(tmp_path / "cluster", 1, groups=1), tmp_path / "log"
+    try:
+        old[1].start(packages=packages_of(RELEASES[6], tmp_path / "old"))
+        old[1].wait_ready()
+        wait_for(lambda: old[1].has_all_commands(6))
+        with following(old.endpoints, f"redis://{HOST}:{source.port}", log, "--skip-unsupported"):
+            ask(source, "BF.ADD", "a", "new")
+    finally:
+        old.stop()
+    assert "were left out" in log.read_text()
 
 
 def test_only_a_new_item_aborts_a_watching_transaction(client: Any) -> None:

@@ -71,7 +71,7 @@ TEMPLATES = {
         JSON.STRAPPEND k $.s "x"; JSON.ARRAPPEND k $.a members; JSON.ARRINSERT k .a 0 m;
         JSON.ARRINDEX k $.a m; JSON.ARRLEN k .a; JSON.ARRPOP k $.a n; JSON.ARRTRIM k $.a 1 -1;
         JSON.OBJKEYS k; JSON.OBJLEN k $.o; JSON.DEBUG MEMORY k""",
-    "bloom": """BF.RESERVE j 0.001 90000; BF.RESERVE k 0.1 n NONSCALING; BF.ADD k at; BF.CARD k;
+    "bloom": """BF.RESERVE j 0.001 90000; BF.RESERVE j 0.1 n NONSCALING; BF.ADD k at; BF.CARD k;
         BF.MADD k members; BF.INSERT j CAPACITY n EXPANSION 3 ITEMS members; BF.EXISTS k m;
         BF.MEXISTS k members; BF.INFO k; BF.INFO k SIZE; BF.SCANDUMP k d; BF.LOADCHUNK k 7 m""",
     "search": """FT.CREATE m PREFIX 1 j SCHEMA m TAG; FT.ALTER i SCHEMA ADD at TEXT; FT.DROPINDEX i;

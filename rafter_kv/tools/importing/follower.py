@@ -202,13 +202,17 @@ class Follower:
                 self._changed[database, key] = None
         if len(self._changed) > CHANGED_KEYS_MAX or name == b"SWAPDB":
             self._changed, self._walk = {}, self._all_keys()
-        if spec is None:
+        if spec is None or (spec.group == "bf" and not self._has_filters):
             return False
         return spec.needed_level(command) < STREAM_OPTIONS_LEVEL or self._has_stream_options
 
     @cached_property
     def _has_stream_options(self) -> bool:
         return patiently(partial(has_stream_options, self._target))
+
+    @cached_property
+    def _has_filters(self) -> bool:
+        return b"module:name=bf," in ask(self._target, [b"INFO", b"modules"])[0]
 
     def _all_keys(self) -> Iterator[tuple[int, bytes]]:
         """Yield the keys of the source, and those that only the target has."""
@@ -271,7 +275,7 @@ class Follower:
 
     def _make_equal(self, database: int, key: bytes, original: Copy, copy: Copy) -> str:
         """Copy a key again if it differs; return why that fails, if it does."""
-        if self._may_skip and _is_unsupported(original.payload):
+        if self._may_skip and self._is_unsupported(original.payload):
             original, self.has_skipped = Copy(None, None), True
         try:
             if are_equal(original, copy, int(time.time() * 1000)):
@@ -294,15 +298,14 @@ class Follower:
         self.repaired += 1
         return ""
 
-
-def _is_unsupported(payload: bytes | None) -> bool:
-    if not payload or module_type_of(payload) == JSON_TYPE:
-        return False
-    if module_type_of(payload) == BLOOM_TYPE:
-        with suppress(RdbError):
-            read_layers(Source(payload[1:]))
+    def _is_unsupported(self, payload: bytes | None) -> bool:
+        if not payload or module_type_of(payload) == JSON_TYPE:
             return False
-    return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
+        if module_type_of(payload) == BLOOM_TYPE and self._has_filters:
+            with suppress(RdbError):
+                read_layers(Source(payload[1:]))
+                return False
+        return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
 
 
 def _destinations(command: list[bytes]) -> list[int]:
