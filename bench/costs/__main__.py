@@ -5,7 +5,7 @@ sends pipelines of 100 commands: to one key or scattered over many, plain or fro
 calls. A cell is the CPU time of the server per command, including the commands that undo it.
 
 Exits with 1 if a command that touches a few members takes more than 15 times Redis' CPU time, or
-if a cost grows faster than Redis documents.
+if a cost grows faster than Redis documents, in one group or across two.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from contextlib import closing, contextmanager
 from fnmatch import fnmatchcase
 
 from bench.compare.members import directory_of
+from bench.costs.across import ACROSS, growing_across
 from bench.costs.data import KINDS, ONLY_IN_RAFTER, SIZELESS
 from bench.costs.matrix import RATIO_MAX, REPETITIONS, Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
@@ -67,6 +68,12 @@ def main() -> None:
                     cells += matrix.cells(possible, size)
             if not options.no_growth and kind not in SIZELESS:
                 growing += too_fast_growing(matrix, samples)
+    names = {sample.name for sample in chosen}
+    across = [each for each in ACROSS if each.name in names and each.kind in options.kinds]
+    if across and not options.no_growth:
+        print("measuring: two groups", file=sys.stderr)
+        with _two_groups() as server:
+            growing += growing_across(server, across, GROWTH_SIZES)
     alone = [cell for cell in cells if cell.sample.kind in ONLY_IN_RAFTER]
     cells = [cell for cell in cells if cell.sample.kind not in ONLY_IN_RAFTER]
     cells.sort(key=lambda cell: cell.ratio, reverse=True)
@@ -95,6 +102,17 @@ def _servers(program: str) -> Iterator[tuple[Server, Server]]:
             closing(Server(port, [client.info()["process_id"]], is_redis=True)) as redis,
         ):
             yield rafter, redis
+
+
+@contextmanager
+def _two_groups() -> Iterator[Server]:
+    with (
+        directory_of("costs") as directory,
+        running_cluster(directory, 1, groups=2, shards=1, extra=_SETTINGS) as cluster,
+    ):
+        wait_for(cluster[1].has_all_commands, "the feature level is raised")
+        with closing(Server(cluster[1].client_port, cluster[1].shard_pids())) as server:
+            yield server
 
 
 def _load_kernels(port: int) -> None:

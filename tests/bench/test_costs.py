@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from bench.costs.__main__ import by_size, summary, too_fast_growing
+from bench.costs.across import ACROSS, OTHER_KEYS, growing_across
 from bench.costs.data import KINDS, Placeholders
 from bench.costs.matrix import Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.slots import group_by_slot, slot_of
 from tests.cluster.kit import running_cluster
 from tests.support.waiting import wait_for
 
@@ -31,6 +33,25 @@ def test_every_sample_runs_without_an_error(tmp_path: Path) -> None:
                         assert server.seconds(sample, [values.next(True)], is_script) > 0
             with pytest.raises(RuntimeError, match="wrong number"):
                 server.seconds(Sample("word", Work.FEW, "GET"), [{}], False)
+
+
+class CopyingServer(Server):
+    """Executes the calls, but reports a linear cost for SINTER and a constant one for others."""
+
+    def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
+        super().seconds(sample, calls[:1], is_script)
+        return len(calls) * (int(str(calls[0]["size"])) if sample.name == "SINTER" else 1) / 1e6
+
+
+def test_the_samples_across_groups_run_and_their_growth_is_reported(tmp_path: Path) -> None:
+    owners = group_by_slot(2)
+    assert owners[slot_of(b"key:0")] != owners[slot_of(OTHER_KEYS["few"].encode())]
+    with running_cluster(tmp_path, 1, groups=2, shards=1) as cluster:
+        wait_for(cluster[1].has_all_commands)
+        with closing(CopyingServer(cluster[1].client_port, [os.getpid()])) as server:
+            assert [*growing_across(server, ACROSS, (30, 300))] == [
+                "SINTER {k} {few} grows too fast across groups: 30 µs at 30 members, 300 µs at 300"
+            ]
 
 
 class LinearMatrix(Matrix):
