@@ -39,6 +39,19 @@ def members(reply: Any) -> tuple[bytes | None, ...]:
     return tuple(sorted(values(reply), key=str))
 
 
+def only_member(reply: Any) -> bytes | None:
+    """Return the member of a set that has at most one."""
+    if len(values(reply)) > 1:
+        raise StrangeReplyError(f"{reply!r} has several members")
+    return value(reply[0]) if reply else None
+
+
+def all_counts(reply: Any) -> None:
+    """Take that each command has returned a number."""
+    for each in _several(reply):
+        integer(each)
+
+
 def taken(reply: Any) -> bytes | None:
     """Return what BLPOP has brought, without the key."""
     if reply is None:

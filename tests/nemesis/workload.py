@@ -56,6 +56,7 @@ return redis.call(unpack(ARGV))
 """Runs the command in its arguments, after reading other keys."""
 LEASE_MILLISECONDS = (20, 40, 80, 160)
 """About as long as commits take, so that renewals and reads often race with the expiration."""
+FILLERS = tuple(b"f%d" % number for number in range(170))
 POOL_PART = b"all"
 FIELD = b"count"
 WAITS_SECONDS = (0.05, 0.05, 0.05, 0.5, 0.5, 0.5, 0.5, 0.0)
@@ -264,6 +265,17 @@ def _json_spread(generator: random.Random, name: bytes, value: bytes) -> Step:
     return step
 
 
+def _overlap(generator: random.Random, name: bytes, value: bytes) -> Step:
+    """Write or read the only member that all sets have. The last is too large to travel whole."""
+    if generator.random() < 0.6:
+        return reading("overlap", name.decode())
+    first, *others = keys_of("overlap", name.decode())
+    commands: list[Words] = [(b"SADD", others[-1], *FILLERS)]
+    commands += [(b"SDIFFSTORE", key, key, first) for key in others]
+    commands += [(b"DEL", first), *[(b"SADD", key, value) for key in (first, *others)]]
+    return _together("write", (value,), commands, replies.all_counts)
+
+
 def _mirror(generator: random.Random, name: bytes, value: bytes) -> Step:
     """Append to all keys: they are always equal."""
     chance = generator.random()
@@ -387,6 +399,7 @@ SORTS: dict[str, Callable[[random.Random, bytes, bytes], Step]] = {
     "hash": _hash,
     "spread": _spread,
     "json_spread": _json_spread,
+    "overlap": _overlap,
     "mirror": _mirror,
     "ledger": _ledger,
     "tally": _tally,
@@ -399,7 +412,7 @@ LEASES = ("lease", "lease_field")
 """Objects that expire, so that two copies or two final reads may differ."""
 SUMS = ("sum", "tagged_sum")
 """Objects for scripts: with keys in any groups, and with keys under one hash tag."""
-OF_SEVERAL_GROUPS = ("spread", "json_spread", "mirror", "ledger", "tally")
+OF_SEVERAL_GROUPS = ("spread", "json_spread", "mirror", "ledger", "tally", "overlap")
 CROSS_GROUP = (*OF_SEVERAL_GROUPS, "sum")
 
 
@@ -425,6 +438,8 @@ def reading(sort: str, name: str) -> Step:
     if sort == "json_spread":
         read = (b"JSON.MGET", *keys, b".")
         return Step("read_many", (_parts_of(name),), read, replies.so_many_values(len(keys)))
+    if sort == "overlap":
+        return Step("read", (), (b"SINTER", *keys), replies.only_member)
     if sort in (*OF_SEVERAL_GROUPS, *SUMS):
         return _read_together(sort, name)
     if sort == "batch":

@@ -72,6 +72,7 @@ MODELS: dict[str, Model] = {
     "pool": Pool(),
     "spread": Batch(),
     "json_spread": Batch(),
+    "overlap": Register(),
     "mirror": AppendList(),
     "ledger": Counter(),
     "tally": Counter(),

@@ -395,6 +395,23 @@ class _Search:
         return [(found.scores[at], found.members.get(at)) for at in page]
 
 
+class SearchedArea:
+    """What a search with STORE reads. `members` need only have its center. Raises CommandError."""
+
+    def __init__(self, arguments: Arguments, members: SortedSet) -> None:
+        wanted = _Search(arguments[0], members, SAME_EVERYWHERE)
+        wanted.parse(arguments)
+        self._shape = wanted._shape()
+        self.cells = [(low, high) for low, high in score_ranges(self._shape) if low != high]
+        """The ranges of scores, in the order of the search."""
+        self.enough = wanted._count if b"ANY" in wanted._flags else 0
+        """If not 0, it stops after finding so many."""
+
+    def has(self, score: float) -> bool:
+        """Return whether a member is within the shape."""
+        return self._shape.distance_inside(place_of(score)) is not None
+
+
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
     """Yield the entries in the cells around a shape, in pages."""
     order = members.order_for_many()

@@ -146,6 +146,31 @@ class _Options:
                 raise CommandError(SYNTAX_ERROR)
 
 
+class SortReads:
+    """Which parts of its keys a SORT or SORT_RO reads. Raises CommandError."""
+
+    def __init__(self, arguments: Arguments) -> None:
+        self._key = arguments[1]
+        self._options = options = _Options(arguments[0], arguments[2:])
+        patterns = options.gets if options.by is None else [options.by, *options.gets]
+        self._strings = [each for each in patterns if each._has_star and not each._field]
+        self.fields = [each._field for each in patterns if each._field]
+        """Those that it looks up in hashes."""
+
+    def may_get(self, key: bytes) -> bool:
+        """Return whether a pattern may refer to the string of a key."""
+        return any(key.startswith(x._prefix) and key.endswith(x._suffix) for x in self._strings)
+
+    def unsorted_range(self, *, is_set: bool) -> list[bytes]:
+        """Return the command that lists the elements of its result; nothing if it has to sort."""
+        options = self._options
+        if options.sorts or (is_set and options.destination is not None):
+            return []
+        limit = b"LIMIT", b"%d" % options.first, b"%d" % options.count
+        order = b"DESC" if options.is_descending else b"ASC"
+        return [b"SORT_RO", self._key, b"BY", b"nosort", *limit, order]
+
+
 def has_valid_options(arguments: Arguments) -> bool:
     """Return whether the options of a SORT or SORT_RO parse."""
     try:

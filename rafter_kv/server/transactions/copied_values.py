@@ -6,8 +6,9 @@ overlay at the coordinator, and the keys that they change go back as RESTORE or 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
 
 from rafter_kv.data.commands.dump import EXACT_DUMP
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -16,6 +17,7 @@ from rafter_kv.data.state.key_changes import FLUSHED
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.scripts import ScriptStore
 from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import LongResult, Result, is_error
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -48,6 +50,8 @@ class CopiedValues(Base):
         self._scratch = KeySpace()
         self.dumps: dict[tuple[int, bytes], tuple[Result, Result]] = {}
         """By database and key."""
+        self.built: dict[tuple[int, bytes], tuple[Callable[[], Value | None], int]] = {}
+        """The values that came without a dump: what makes each, and its deadline or 0."""
         self.missing: dict[tuple[int, bytes], None] = {}
         """Keys that were assumed absent because they were not fetched."""
 
@@ -57,6 +61,19 @@ class CopiedValues(Base):
             raise ScriptStopped(TOO_LARGE)
         self.reserve(len(payload) if isinstance(payload, bytes) else 0)
         self.dumps[database, key] = payload, deadline_ms
+
+    def add_peeked(self, database: int, key: bytes, peeked: list[Any]) -> bool:
+        """Store the result of PEEK; return False if the value was too large for that."""
+        if len(peeked) < 4:
+            return False
+        _, deadline_ms, kind, data = peeked
+        self.reserve(len(data or b""))
+        self.built[database, key] = partial(_unpacked, kind, data), deadline_ms
+        return True
+
+    def add_built(self, database: int, key: bytes, build: Callable[[], Value]) -> None:
+        """Store what makes an excerpt."""
+        self.built[database, key] = build, 0
 
     def reserve(self, size_bytes: int) -> None:
         """Count fetched bytes towards the limits of the command and the shard, until `close`."""
@@ -73,6 +90,9 @@ class CopiedValues(Base):
         self._lanes.executing_bytes -= self._size_bytes
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        if (database, key) in self.built:
+            build, until_ms = self.built[database, key]
+            return build(), until_ms or None
         if (database, key) not in self.dumps:
             self.missing[database, key] = None
         payload, deadline_ms = self.dumps.get((database, key), (None, None))
@@ -103,3 +123,7 @@ class CopiedValues(Base):
                     raise ScriptStopped(TOO_LARGE)
                 self._fiber.spend(len(payload) // _BYTES_PER_STEP)
                 yield database, restoring(key, payload, keyspace.deadline_ms(key))
+
+
+def _unpacked(kind: int, data: bytes | None) -> Value | None:
+    return PackedCollection(kind, data).unpack() if kind and data is not None else data

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from rafter_core.features import EVENTS_LEVEL
+from rafter_core.features import DEADLINES_LEVEL, EVENTS_LEVEL
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.event_scope import as_one_command
@@ -42,6 +42,7 @@ from rafter_kv.server.script_effects.evaluator import slots_of
 from rafter_kv.server.script_effects.overlay import Overlay, size_of
 from rafter_kv.server.transactions.commit import Commands
 from rafter_kv.server.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
+from rafter_kv.server.transactions.excerpts import Excerpts, has_excerpts
 from rafter_kv.server.transactions.moves import Move, move_of
 from rafter_kv.server.transactions.participants import MISPREDICTED, Participants, Restart
 from rafter_kv.slots import slot_of
@@ -158,7 +159,14 @@ class Dispatcher:
         return results
 
     def _ask_by_key(self, database: int, commands: Iterable[list[bytes]]) -> list[Any]:
-        return self.ask(database, [(self.group_of(each[1]), each) for each in commands])
+        results: list[Any] = []
+        for command in commands:
+            results.append(None)
+            take = partial(results.__setitem__, len(results) - 1)
+            self.queue(self.group_of(command[1]), database, command, take)
+            self._fiber.spend(len(command))
+        self.flush()
+        return results
 
     def _as_one(self, writes: Commands, events: Sequence[bytes]) -> Commands:
         """Like `as_one_command`, if the feature level allows it."""
@@ -276,6 +284,10 @@ class Dispatcher:
         return _combined(self.ask(database, reads), _joined_streams)
 
     def _move(self, database: int, move: Move, copied: CopiedValues) -> Result:
+        if move.keeps_destination():
+            checks = [[b"EXISTS", move.source], [b"EXISTS", move.destination]]
+            if self._ask_by_key(database, checks) == [1, 1]:
+                return 0
         reads = move.reads(move.source) + move.reads(move.destination)
         groups = [self.group_of(move.source), self.group_of(move.destination)]
         is_local = all(self._participants.is_local(group) for group in groups)
@@ -303,8 +315,17 @@ class Dispatcher:
         if spec.find_patterns is not None and has_valid_options(command):
             self._ask_by_key(database, [converting(b"SORT_RO", command[1])])
         wanted = [(database, key) for key in dict.fromkeys(spec.keys(command))]
+        excerpts = None
+        if has_excerpts(spec) and self._participants.front_end.feature_level >= DEADLINES_LEVEL:
+            excerpts = Excerpts(database, spec, command, copied, self._ask_by_key, self._fiber)
+            command = excerpts.command
         while True:
-            self._copy(wanted, copied)
+            if len(copied.dumps) + len(copied.built) + len(wanted) > COPIED_KEYS_MAX:
+                raise ScriptStopped(_TOO_MANY_KEYS)
+            try:
+                self._copy(wanted if excerpts is None else excerpts.fetch(wanted), copied)
+            except CommandError as error:
+                return error.line
             overlay = Overlay(copied, self._participants.now_ms, 0, self._fiber)
             overlay.follow_level(self._participants.front_end.feature_level)
             events: dict[tuple[int, bytes], list[bytes]] = {}
@@ -325,8 +346,6 @@ class Dispatcher:
             wanted, copied.missing = [*copied.missing], {}
 
     def _copy(self, wanted: list[tuple[int, bytes]], copied: CopiedValues) -> None:
-        if len(copied.dumps) + len(wanted) > COPIED_KEYS_MAX:
-            raise ScriptStopped(_TOO_MANY_KEYS)
         for database, key in wanted:
             take = partial(_take_copy, copied, database, key, [])
             for read in copying_reads(key):

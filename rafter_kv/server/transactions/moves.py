@@ -40,6 +40,10 @@ class Move:
         self._command = command
         self.source, self.destination = command[1:3]
 
+    def keeps_destination(self) -> bool:
+        """Return whether the result is 0 if both keys exist. Then no value has to travel."""
+        return False
+
     def reads(self, key: bytes) -> list[list[bytes]]:
         """Return the two reads for one of the keys."""
         raise NotImplementedError
@@ -90,6 +94,9 @@ class _MemberMove(Move):
 class _ValueMove(Move):
     """RENAME, RENAMENX, and COPY within a database."""
 
+    def keeps_destination(self) -> bool:
+        return self._command[0] != b"RENAME" and len(self._command) == 3
+
     def reads(self, key: bytes) -> list[list[bytes]]:
         return [[EXACT_DUMP if key == self.source else b"EXISTS", key], [b"PEXPIRETIME", key]]
 
@@ -97,8 +104,7 @@ class _ValueMove(Move):
         name, (payload, deadline_ms) = self._command[0], source
         if not isinstance(payload, bytes):
             return Moved(0 if name == b"COPY" else NO_SUCH_KEY)
-        replaces = name == b"RENAME" or len(self._command) > 3
-        if destination[0] and not replaces:
+        if destination[0] and self.keeps_destination():
             return Moved(0)
         restore = restoring(self.destination, payload, deadline_ms)
         if name == b"COPY":

@@ -1,0 +1,361 @@
+"""Fetches only what a cross-group command reads of its values.
+
+Small values travel whole. For a large one, the command may run on an *excerpt*: a value with just
+the members that decide the result. The keys are locked, so several reads see one state.
+
+An excerpt may be empty, unlike a stored value. That is enough for a key that is overwritten, or has
+the wrong type. No command changes an excerpt in place, so none is ever written back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from rafter_kv.costs import pages_of
+from rafter_kv.data.algorithms.doubles import parse_double
+from rafter_kv.data.command_spec import Access, CommandSpec
+from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.geo import SearchedArea
+from rafter_kv.data.commands.sort import SortReads
+from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.script_requests import PEEK
+from rafter_kv.data.state.databases import DATABASES
+from rafter_kv.data.values.collection import Value
+from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.list_value import ListValue
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.table import Table
+from rafter_kv.results import TYPE_NONE, CommandError
+from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.transactions.copied_values import TOO_LARGE, CopiedValues
+
+Ask = Callable[[int, Iterable[list[bytes]]], list[Any]]
+"""Returns the results of commands in a database, which have their keys at [1]."""
+
+_STRING: Final = "+string"
+_LIST: Final = "+list"
+_SET: Final = "+set"
+_ZSET: Final = "+zset"
+_HASH: Final = "+hash"
+_READ_TYPES: Final[dict[str, tuple[str, ...]]] = {
+    "set": (_SET,),
+    "sorted-set": (_SET, _ZSET),
+    "geo": (_ZSET,),
+    "string": (_STRING,),
+    "bitmap": (_STRING,),
+    "hyperloglog": (_STRING,),
+}
+"""By the group of a command, the types that its sources may have."""
+_SIZE_RATIO_MIN: Final = 4
+"""A set is asked for single members if it has this many times as many. Copying takes one trip."""
+_KEYS_PER_ROUND: Final = 2048
+_FIRST_COUNT: Final = 64
+_COUNT_MAX: Final = 4096
+"""A command that may stop early fetches pages that double between these sizes."""
+
+
+def has_excerpts(spec: CommandSpec) -> bool:
+    """Tell whether `Excerpts` knows what a command reads."""
+    return spec.group in _READ_TYPES or spec.find_patterns is not None or spec.name == b"COPY"
+
+
+class Excerpts:
+    """Adds small values and excerpts to `copied`, on which `command` has the original's effect."""
+
+    def __init__(
+        self,
+        database: int,
+        spec: CommandSpec,
+        command: list[bytes],
+        copied: CopiedValues,
+        ask: Ask,
+        fiber: Fiber,
+    ) -> None:
+        self.command = [*command]
+        self._database = database
+        self._spec = spec
+        self._copied = copied
+        self._ask_in = ask
+        self._fiber = fiber
+        self._types: dict[bytes, str] = {}
+        self._large: dict[bytes, None] = {}
+        """The keys of the current `fetch` that have neither a copy nor an excerpt."""
+
+    def fetch(self, wanted: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
+        """Fetch keys of one database, at first the named ones. Return those to be copied whole.
+
+        Raises CommandError if that is the command's result.
+        """
+        self._database = wanted[0][0]
+        is_first = not self._types
+        self._large = {}
+        for at in range(0, len(wanted), _KEYS_PER_ROUND):
+            self._peek([key for _, key in wanted[at : at + _KEYS_PER_ROUND]])
+        if not self._large:
+            return []
+        if self._spec.find_patterns is not None:
+            self._of_sort()
+        elif self._spec.name == b"COPY":
+            self._omit_all_but([self.command[1]] if is_first and self._may_copy() else [])
+        else:
+            self._of_sources()
+        return [(self._database, key) for key in self._large]
+
+    def _ask(self, commands: Iterable[list[bytes]]) -> list[Any]:
+        return self._ask_in(self._database, commands)
+
+    def _peek(self, keys: list[bytes]) -> None:
+        found = self._ask([name, key] for key in keys for name in (PEEK, b"TYPE"))
+        for at, key in enumerate(keys):
+            self._types[key] = found[2 * at + 1]
+            if self._types[key] == TYPE_NONE:  # a leader with a wrong clock declines every PEEK
+                self._copied.add(self._database, key, None, -1)
+            elif not self._copied.add_peeked(self._database, key, found[2 * at]):
+                self._large[key] = None
+            self._fiber.spend(16)
+
+    def _array(self, reply: Any) -> list[Any]:  # noqa: ANN401 - from the wire
+        """Return the elements of a reply to a valid read, which count as copied bytes."""
+        if not isinstance(reply, list):
+            raise ScriptStopped(TOO_LARGE)
+        for page in pages_of(reply):
+            self._copied.reserve(sum([len(each) for each in page if isinstance(each, bytes)]))
+            self._fiber.spend(len(page))
+        return reply[1:] if reply and isinstance(reply[0], str) else reply
+
+    def _put(self, key: bytes, members: list[Any], values: list[Any]) -> None:
+        """Make an excerpt of the members whose value or score is not None."""
+        self._large.pop(key, None)
+        build = partial(_built, self._fiber, self._types[key], members, values)
+        self._copied.add_built(self._database, key, build)
+
+    def _omit_all_but(self, keys: list[bytes]) -> None:
+        kept = {*keys}
+        for key in [key for key in self._large if key not in kept]:
+            self._put(key, [], [])
+
+    def _look_up(self, keys: list[bytes], members: list[bytes]) -> list[list[Any]]:
+        """Return for each set or sorted set the score of each member, or None."""
+        pages = [*pages_of(members)]
+        names = [b"SMISMEMBER" if self._types[key] == _SET else b"ZMSCORE" for key in keys]
+        replies = iter(self._ask(_lookups(names, keys, pages)))
+        found: list[list[Any]] = []
+        for name in names:
+            scores: list[Any] = []
+            for _ in pages:
+                page = self._array(next(replies))
+                scores += page if name == b"ZMSCORE" else [each or None for each in page]
+            found.append(scores)
+        return found
+
+    def _of_sources(self) -> None:
+        spec, name = self._spec, self._spec.name
+        positions = [*spec.key_positions(self.command)]
+        if spec.access is Access.READ_FIRST:
+            positions = [1]
+        elif name.endswith(b"STORE") or name == b"BITOP":
+            positions.remove(min(positions))
+        sources = [self.command[at] for at in positions]
+        types = (TYPE_NONE, *_READ_TYPES[spec.group])
+        self._omit_all_but([key for key in sources if self._types[key] in types])
+        if not self._large:
+            return
+        if any(self._types[key] not in types for key in sources):
+            if _STRING not in types:  # an invalid HyperLogLog has an error of its own
+                self._omit_all_but([])
+        elif name[1:].startswith(b"INTER"):
+            self._of_intersection(sources, positions[0])
+        elif name[1:].startswith(b"DIFF"):
+            self._of_difference(sources)
+        elif name == b"ZRANGESTORE":
+            self._of_range(sources[0])
+        elif spec.group == "geo":
+            self._of_area(sources[0])
+
+    # Sets -------------------------------------------------------------------------------------
+
+    def _sizes(self, keys: list[bytes]) -> list[int]:
+        return self._ask([b"SCARD" if self._types[k] == _SET else b"ZCARD", k] for k in keys)
+
+    def _members(self, key: bytes) -> list[bytes]:
+        read = [b"SMEMBERS", key] if self._types[key] == _SET else [b"ZRANGE", key, b"0", b"-1"]
+        return self._array(self._ask([read])[0])
+
+    def _scan(self, key: bytes) -> Iterator[list[bytes]]:
+        name, step = (b"SSCAN", 1) if self._types[key] == _SET else (b"ZSCAN", 2)
+        cursor, count = b"0", _FIRST_COUNT
+        while True:
+            reply = self._array(self._ask([[name, key, cursor, b"COUNT", b"%d" % count]])[0])
+            yield self._array(reply[1][::step])
+            cursor, count = reply[0], min(2 * count, _COUNT_MAX)
+            if cursor == b"0":
+                return
+
+    def _of_difference(self, sources: list[bytes]) -> None:
+        sizes = self._sizes(sources)
+        larger = {key for at, key in enumerate(sources) if sizes[at] > _SIZE_RATIO_MIN * sizes[0]}
+        keys = [key for key in self._large if key in larger]
+        if keys:
+            members = self._members(sources[0])
+            for at, scores in enumerate(self._look_up(keys, members)):
+                self._put(keys[at], members, scores)
+
+    def _of_intersection(self, sources: list[bytes], first: int) -> None:
+        """Reduce all sources to their common members."""
+        sizes, options = self._sizes(sources), self.command[first + len(sources) :]
+        has_limit = self._spec.name.endswith(b"CARD") and bool(options)
+        limit = (parse_integer(options[-1]) or 0) if has_limit else 0
+        if not limit and max(sizes) <= _SIZE_RATIO_MIN * min(sizes):
+            return
+        order = sorted(range(len(sources)), key=sizes.__getitem__)
+        keys, smallest = [*dict.fromkeys(sources)], sources[order[0]]
+        common: list[bytes] = []
+        columns: list[list[Any]] = [[] for _ in keys]
+        for members in self._scan(smallest) if limit else iter([self._members(smallest)]):
+            found = self._look_up(keys, members)
+            for at, member in enumerate(members):
+                if all(scores[at] is not None for scores in found):
+                    common.append(member)
+                    for number, column in enumerate(columns):
+                        column.append(found[number][at])
+                self._fiber.spend(len(keys))
+            if len(common) >= limit:
+                break
+        for at, key in enumerate(keys):
+            if self._types[key] != TYPE_NONE:
+                self._put(key, common, columns[at])
+        _reorder(self.command, first, order)
+
+    # Ranges -----------------------------------------------------------------------------------
+
+    def _of_range(self, key: bytes) -> None:
+        options = [word.upper() for word in self.command[5:]]
+        if b"WITHSCORES" in options:  # a syntax error, but not for ZRANGE
+            self._put(key, [], [])
+            return
+        with_scores = [] if b"BYLEX" in options else [b"WITHSCORES"]
+        reply = self._ask([[b"ZRANGE", *self.command[2:5], *with_scores, *options]])[0]
+        if isinstance(reply, str):
+            raise CommandError(reply)
+        found = self._array(reply)
+        if with_scores:
+            self._put(key, found[::2], found[1::2])
+        else:
+            self._put(key, found, self._look_up([key], found)[0])
+        # The kind and the direction of the range decide how a score of -0 is stored.
+        whole = [b"0", b"-1"]
+        if b"BYSCORE" in options or b"BYLEX" in options:
+            whole = [b"+inf", b"-inf"] if b"REV" in options else [b"-inf", b"+inf"]
+            whole.append(b"BYSCORE")
+        self.command[3:] = [*whole, b"REV"] if b"REV" in options else whole
+
+    def _of_area(self, key: bytes) -> None:
+        """Fetch the cells around the shape. A plain search would round distances differently."""
+        members = self.command[2:]  # the center may be among them
+        scores = self._look_up([key], members)[0]
+        area = SearchedArea(self.command, _sorted_set(self._fiber, members, scores))
+        reads = [
+            [b"ZRANGEBYSCORE", key, b"%d" % low, b"(%d" % high, b"WITHSCORES"]
+            for low, high in area.cells
+        ]
+        missing = area.enough
+        for pairs in self._pages(reads) if missing else map(self._array, self._ask(reads)):
+            members += pairs[::2]
+            scores += pairs[1::2]
+            if missing:
+                for score in pairs[1::2]:
+                    missing -= area.has(score)
+                    self._fiber.spend(16)
+                if missing <= 0:
+                    break
+        self._put(key, members, scores)
+
+    def _pages(self, reads: list[list[bytes]]) -> Iterator[list[Any]]:
+        for read in reads:
+            offset, count = 0, _FIRST_COUNT
+            while True:
+                pairs = self._array(
+                    self._ask([[*read, b"LIMIT", b"%d" % offset, b"%d" % count]])[0]
+                )
+                yield pairs
+                if len(pairs) < 2 * count:
+                    break
+                offset, count = offset + count, min(2 * count, _COUNT_MAX)
+
+    # Keys -------------------------------------------------------------------------------------
+
+    def _may_copy(self) -> bool:
+        """Return False if a COPY to another database finds its destination in the way."""
+        options = [word.upper() for word in self.command[3:]]
+        target = parse_integer(options[-1]) if options else None
+        if b"REPLACE" in options or target is None or not 0 <= target < DATABASES:
+            return True
+        return not self._ask_in(target, [[b"EXISTS", self.command[2]]])[0]
+
+    def _of_sort(self) -> None:
+        reads, source = SortReads(self.command), self.command[1]
+        hashes = [key for key in self._large if reads.fields and self._types[key] == _HASH]
+        for at, reply in enumerate(self._ask([b"HMGET", key, *reads.fields] for key in hashes)):
+            self._put(hashes[at], reads.fields, self._array(reply))
+        kept = [k for k in self._large if self._types[k] == _STRING and reads.may_get(k)]
+        if source in self._large and self._types[source] in (_LIST, _SET, _ZSET):
+            read = reads.unsorted_range(is_set=self._types[source] == _SET)
+            if read:
+                elements, self._types[source] = self._array(self._ask([read])[0]), _LIST
+                self._put(source, elements, elements)
+                self.command.extend([b"ASC", b"LIMIT", b"0", b"-1"])
+            kept.append(source)
+        self._omit_all_but(kept)
+
+
+def _lookups(
+    names: list[bytes], keys: list[bytes], pages: list[list[bytes]]
+) -> Iterator[list[bytes]]:
+    for at, key in enumerate(keys):
+        for page in pages:
+            yield [names[at], key, *page]
+
+
+def _reorder(command: list[bytes], first: int, order: list[int]) -> None:
+    """Arrange sources and weights. Scores are added by the sources' sizes, which excerpts hide."""
+    count = len(order)
+    weights = [
+        at + 1 for at in range(first + count, len(command)) if command[at].upper() == b"WEIGHTS"
+    ]
+    for begin in [first, *weights]:
+        words = command[begin : begin + count]
+        if begin == first or (len(words) == count and None not in map(parse_double, words)):
+            command[begin : begin + count] = [words[at] for at in order]
+
+
+def _sorted_set(fiber: Fiber, members: list[Any], scores: list[Any]) -> SortedSet:
+    table, value = Table(), SortedSet()
+    for at, score in enumerate(scores):
+        if score is not None:
+            table.put(members[at], score)
+        fiber.spend(2)
+    fiber.finish(value.adopt(table))
+    return value
+
+
+def _built(fiber: Fiber, kind: str, members: list[Any], values: list[Any]) -> Value:
+    """Return an excerpt. A hash stands for the types that none of these commands reads."""
+    if kind == _STRING:
+        return b""
+    if kind == _ZSET:
+        return _sorted_set(fiber, members, values)
+    built = SetValue() if kind == _SET else ListValue() if kind == _LIST else HashValue()
+    for at, value in enumerate(values):
+        fiber.spend(2)
+        if value is None:
+            continue
+        if isinstance(built, SetValue):
+            built.add(members[at])
+        elif isinstance(built, ListValue):
+            built.push(members[at], at_left=False)
+        else:
+            built.put(members[at], value)
+    return built
