@@ -49,6 +49,9 @@ SET_LIBRARY: Final = b"RAFTER.SETLIBRARY"
 STORE_CHANGES: Final = frozenset((KEEP_SCRIPT, FLUSH_SCRIPTS, SET_LIBRARY))
 MESSAGES: Final = frozenset((b"PUBLISH", b"SPUBLISH"))
 
+LONG_CHUNK_BYTES: Final = 8 << 20
+"""A longer chunk is encoded and decoded incrementally."""
+
 _FIRST_CHUNK: Final = 4
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _decode: Final[Callable[[bytes], Any]] = msgspec.msgpack.Decoder().decode
@@ -96,7 +99,12 @@ def replay(
     if sink is not None:
         entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
-        writes: list[Arguments] = _decode(effects[at])
+        chunk = effects[at]
+        writes: list[Arguments]
+        if len(chunk) > LONG_CHUNK_BYTES:
+            writes = yield from unpacking([chunk], use_list=True)
+        else:
+            writes = _decode(chunk)
         cost = 0
         for marked in writes:
             database, command = split_database(marked)

@@ -18,12 +18,14 @@ import msgspec
 from mypy_extensions import mypyc_attr
 
 from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
+from rafter_core.long_bytes import pack_array
 from rafter_kv.costs import Incremental
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.effects import (
     FLUSH_SCRIPTS,
+    LONG_CHUNK_BYTES,
     MESSAGES,
     SEEDED,
     STORE_CHANGES,
@@ -57,6 +59,7 @@ from rafter_kv.results import (
     LongResult,
     Result,
     finish,
+    joining,
     word_at,
 )
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -69,6 +72,7 @@ COMMAND_COST: Final = 8
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _CLONE_COST: Final = 32
 _CHUNK_BYTES: Final = 64 << 10
+_FEW_ARGUMENTS: Final = 1024
 _BYTES_PER_STEP: Final = 512
 _LARGE_BYTES: Final = 1 << 20
 """An overlay that has written or added more is freed incrementally."""
@@ -302,7 +306,10 @@ class Overlay:
     def _record(self, database: int, command: Arguments, size_bytes: int) -> None:
         self._unpacked.append([DATABASE_PREFIXES[database], *command] if database else command)
         self.written_bytes += size_bytes
-        if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
+        if size_bytes > LONG_CHUNK_BYTES and len(command) <= _FEW_ARGUMENTS:
+            parts = [*pack_array(self._unpacked, _encode).chunks]
+            self._add_chunk(self.fiber.finish(joining(parts)))
+        elif self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
             self.savepoint()
 
     def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
@@ -361,9 +368,12 @@ class Overlay:
     def savepoint(self) -> int:
         """Return the present position in the recorded writes."""
         if self._unpacked:
-            self._chunks.append(_encode(self._unpacked))
-            self._unpacked, self._packed_bytes = [], self.written_bytes
+            self._add_chunk(_encode(self._unpacked))
         return len(self._chunks)
+
+    def _add_chunk(self, chunk: bytes) -> None:
+        self._chunks.append(chunk)
+        self._unpacked, self._packed_bytes = [], self.written_bytes
 
     def chunks_since(self, savepoint: int) -> list[bytes]:
         """Return the packed writes after a savepoint."""

@@ -2,9 +2,11 @@
 
 from typing import Any
 
+import msgpack
 import pytest
 
 from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.machine.effects import LONG_CHUNK_BYTES, pack_effects, replay
 from rafter_kv.data.state.table.scratch_table import SCRATCH_KEYS_MAX
 from rafter_kv.data.values.packed_array import is_dense
 from rafter_kv.data.values.packed_collection import PackedCollection
@@ -241,3 +243,15 @@ def test_an_overlay_packs_numbers_in_binary_only_if_its_base_does(may_be_dense: 
     values = [overlay._layer(0).keyspace.table.get(key) for key in keys]
     forms = {is_dense(value.data) for value in values if isinstance(value, PackedCollection)}
     assert forms == {may_be_dense}
+
+
+def test_a_long_value_is_recorded_in_the_same_format_and_replayed_in_many_steps() -> None:
+    base, writes = State(), [[b"SET", b"j", b"1"], [b"SET", b"k", b"x" * LONG_CHUNK_BYTES, b"NX"]]
+    overlay = base.overlay()
+    for command in writes:
+        run(overlay, command)
+    overlay.close()
+    assert overlay.chunks_since(0) == [msgpack.packb(writes)]
+    effects = pack_effects(NOW_MS, None, 1, overlay.chunks_since(0))
+    assert len([*replay(base.machine.databases, effects, lambda _: None)]) > 16
+    assert base.run([b"STRLEN", b"k"]) == LONG_CHUNK_BYTES
