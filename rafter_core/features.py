@@ -83,5 +83,6 @@ EXECUTION_TIMES_LEVEL: Final = 7  # replies have the execution time of each comm
 DELAYED_RESULTS_LEVEL: Final = 7  # a router delays single results, if both nodes support it
 LOADED_SCRIPTS_LEVEL: Final = 7  # the scripts of SCRIPT LOAD are evicted last
 BLOOM_LEVEL: Final = 7
+FINALIZE_LEVEL: Final = 7  # ACL rules may name RAFTER.FINALIZE, which itself runs at any level
 LINEAGE_LEVEL: Final = 7  # the cluster's settings have a name that outlasts all its nodes
 FORGOTTEN_USERS_LEVEL: Final = 7  # the settings drop deleted users that no node would bring back

@@ -3,7 +3,7 @@
 The dialling side sends a hello and waits. The accepting side answers with its own hello, or it
 answers with a refusal and closes the connection. Each is one frame of at most HANDSHAKE_BYTES_MAX:
 
-    hello     ["rafter", 1, version_min, version_max, cluster_id, …, feature_level, runs]
+    hello     ["rafter", 1, version_min, version_max, cluster_id, …, runs, holds_upgrade]
     accepted  ["rafter", 2, version_min, version_max, cluster_id, …]
     refused   ["rafter", 3, code, text]
 
@@ -24,7 +24,7 @@ import msgspec
 from rafter_transport.payload import PayloadError, unpack
 
 VERSION_MIN = 3
-VERSION_MAX = 7
+VERSION_MAX = 8
 """The versions of the peer protocol that this code speaks, both included."""
 LEVEL_VERSION = 5
 """The first version whose hello has a feature level."""
@@ -32,6 +32,8 @@ CHUNKS_VERSION = 6
 """The first version that accepts long byte strings in chunks."""
 RUNS_VERSION = 7
 """The first version whose hello has the last starts of the node."""
+HOLD_VERSION = 8
+"""The first version that can hold and finalize an upgrade."""
 
 NODE_ID_MAX = (1 << 16) - 1
 SHARDS_MAX = 1024
@@ -63,7 +65,8 @@ class Hello(NamedTuple):
     to this version; in an answer it is 0. `peer_host` and `peer_port` are the address of the node's
     shard 0; shard i listens on `peer_port` + i. They are "" and 0 if the node announces none.
     `feature_level` is the highest feature level of a cluster in which the node can take part.
-    `runs` are the last starts of its data directory, for `Registry.check_runs`.
+    `runs` are the last starts of its data directory, for `Registry.check_runs`. With
+    `holds_upgrade`, the node asks that only an operator raise the level of the cluster.
     """
 
     version_min: int
@@ -80,12 +83,18 @@ class Hello(NamedTuple):
     peer_port: int = 0
     feature_level: int = 0
     runs: bytes = b""
+    holds_upgrade: bool = False
 
     @property
-    def node_facts(self) -> tuple[int, int, str, int, str, int, int]:
+    def node_facts(self) -> tuple[int, int, str, int, str, int, int, bool]:
         """The fields that are the same for all shards of a node, from its start to its end."""
         clients, peers = (self.client_host, self.client_port), (self.peer_host, self.peer_port)
-        return self.incarnation, self.shards, *clients, *peers, self.feature_level
+        levels = self.feature_level, self.holds_upgrade
+        return self.incarnation, self.shards, *clients, *peers, *levels
+
+    def holds(self, level: int) -> bool:
+        """Whether the node keeps a cluster at this level. Level 0 is never held."""
+        return self.holds_upgrade and 0 < level < self.feature_level
 
 
 class Refusal(NamedTuple):
@@ -195,8 +204,8 @@ def common_version(local: Hello, remote: Hello) -> int:
 
 def validate_hello(hello: Hello) -> None:
     """Raise HandshakeError if a field has a wrong type or is out of range."""
-    *numbers, client_host, client_port, lane, peer_host, peer_port, feature_level, runs = hello
-    numbers += [client_port, peer_port, feature_level]
+    *numbers, client_host, client_port, lane, peer_host, peer_port, level, runs, holds = hello
+    numbers += [client_port, peer_port, level]
     if any(type(number) is not int for number in numbers) or type(lane) not in (int, Lane):
         raise HandshakeError("a hello's number is not a number")
     limits = (
@@ -220,6 +229,8 @@ def validate_hello(hello: Hello) -> None:
             raise HandshakeError(f"{name} = {host!r}: not a host name or address")
     if type(runs) is not bytes or len(runs) > RUNS_BYTES_MAX:
         raise HandshakeError(f"runs = {runs!r:.50}: must be at most {RUNS_BYTES_MAX} bytes")
+    if type(holds) is not bool:
+        raise HandshakeError(f"holds_upgrade = {holds!r:.50}: must be true or false")
     if bool(peer_host) != bool(peer_port):
         raise HandshakeError(f"peer address {peer_host!r}, {peer_port}: a host and a port, or none")
 
@@ -245,7 +256,8 @@ def _decode(payload: bytes) -> tuple[int, list[Any]]:
 def _field_count(version_max: object) -> int:
     """Return how many fields the hello of an end with this highest version has."""
     version = version_max if type(version_max) is int else 0
-    return len(Hello._fields) - (version < LEVEL_VERSION) - (version < RUNS_VERSION)
+    missing = sum(version < first for first in (LEVEL_VERSION, RUNS_VERSION, HOLD_VERSION))
+    return len(Hello._fields) - missing
 
 
 def _hello_from_fields(fields: list[Any]) -> Hello:

@@ -142,6 +142,11 @@ class Registry:
         record = self._nodes.get(node)
         return None if record is None or record.hello is None else record.hello.feature_level
 
+    def nodes_holding(self, level: int) -> list[int]:
+        """Return the nodes that support a higher level, but keep the cluster at this one."""
+        hellos = (record.hello for record in self._nodes.values())
+        return [hello.node_id for hello in hellos if hello is not None and hello.holds(level)]
+
     def raise_feature_level(self, level: int) -> set[int]:
         """Require a feature level of all nodes; a lower one than before changes nothing.
 

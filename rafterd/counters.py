@@ -242,6 +242,10 @@ class Counter(engine.Counter):
         join=_first,
     )
     DRILL_FAILED = counter("1 if the last recorded restore drill failed.", join=_first)
+    UPGRADE_HELD = counter(
+        "1 while the feature level is held. Raise it with `rafter-cli upgrade finalize`.",
+        join=_first,
+    )
     ARCHIVE_NEWEST_MS = counter()
     """The Unix time from which the age of the most recent archive counts; 0 without any."""
     ARCHIVE_DUE_MS = counter()

@@ -62,6 +62,9 @@ clusterDomain: cluster.local
 # A deleted pod keeps running for up to this long while a quorum depends on it. 0: it stops at once.
 quorumWaitSeconds: 3600
 
+# After a change of the image, you can go back until you run `rafter-cli upgrade finalize`.
+holdUpgrade: false
+
 # Pods idle instead of running rafterd, for commands such as `rafterd recover`.
 maintenance: false
 

@@ -89,6 +89,15 @@ class ChangeRequest(MapRecord, frozen=True, tag="change"):
     command: LayoutCommand
 
 
+class FinalizeRequest(MapRecord, frozen=True, tag="finalize"):
+    """Ask the leader of the system group to raise a held level. It must have `HOLD_VERSION`.
+
+    A `ReplaceReply` answers it too.
+    """
+
+    number: Uint64
+
+
 class ReplaceReply(MapRecord, frozen=True, tag="replaced"):
     """Reply to a `ReplaceRequest`. `refusal` is None if the map has recorded the replacement."""
 
@@ -120,7 +129,7 @@ class QueryReply(MapRecord, frozen=True, tag="answer"):
     is_one_row: bool
 
 
-Request = ReplaceRequest | ChangeRequest | ReshardRequest
+Request = ReplaceRequest | ChangeRequest | ReshardRequest | FinalizeRequest
 Report = ReplacementProgress | GroupReport | MigrationProgress | ChangeSettings
 Message = Publication | Report | Request | ReplaceReply | QueryReply
 

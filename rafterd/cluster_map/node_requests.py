@@ -51,6 +51,9 @@ class NodeRequests:
         if action == "add":
             self._add(argument, slot, position)
             return
+        if action == "finalize":
+            self._requests.finalize(slot, position)
+            return
         if action == "backup":
             self._backup(argument, lambda reply: deliver((slot,), (position,), (reply,)))
             return

@@ -21,10 +21,12 @@ from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
 from rafter_transport.exchanger import Exchanger
+from rafter_transport.handshake import HOLD_VERSION
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand, SetReplication
 from rafterd.cluster_map.messages import (
     ChangeRequest,
+    FinalizeRequest,
     Message,
     Publication,
     QueryReply,
@@ -45,7 +47,7 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
 )
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
-from rafterd.cluster_map.system_group import SystemGroup
+from rafterd.cluster_map.system_group import SystemGroup, finalize_refusal
 from rafterd.kv_service.router_errors import REMOVED
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.settings import GROUPS_MAX
@@ -141,6 +143,10 @@ class MapRequests:
             return
         self._request(lambda number: ReshardRequest(number, command), slot, position, "+OK")
 
+    def finalize(self, slot: ReplySlot, position: int) -> None:
+        """Execute RAFTER.FINALIZE, and fill `slot.replies[position]` with the reply."""
+        self._request(FinalizeRequest, slot, position, "+OK")
+
     def _request(
         self,
         make_request: Callable[[int], Request],
@@ -162,9 +168,20 @@ class MapRequests:
     def _attempt(self, number: int) -> None:
         pending = self._requests.awaiting(number, SYSTEM_GROUP)
         if pending is not None:
-            if not self._is_early(pending.request):
+            if isinstance(pending.request, FinalizeRequest):
+                self._send_finalize(pending.request)
+            elif not self._is_early(pending.request):
                 self.send_to_leader(pending.request)
             self.call_later(ATTEMPT_SECONDS, self._attempt, number)
+
+    def _send_finalize(self, request: FinalizeRequest) -> None:
+        """Send the request, or answer for a leader that could not read it."""
+        leader, _ = self.shared.newest_route(SYSTEM_GROUP)
+        version = self.sender.version_of(leader)
+        if version >= HOLD_VERSION:
+            self._send(leader, 0, request)
+        elif version:
+            self.receive(leader, 0, ReplaceReply(request.number, finalize_refusal([leader])))
 
     def _is_early(self, request: Request) -> bool:
         """Return whether the leader may be unable to read it, as briefly in a new cluster."""
@@ -221,6 +238,8 @@ class MapRequests:
             refusal = system.replace(request.node, request.incarnation, answer)
             if refusal is not None:
                 answer(refusal)
+        elif isinstance(request, FinalizeRequest):
+            system.finalize(answer)
         elif isinstance(request.command, SetReplication) and not request.number:
             # A node asks for the default, perhaps by an outdated map: an operator's choice stays.
             if (state := system.current_map()) is not None and not state.layout.replication:

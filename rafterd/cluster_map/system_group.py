@@ -14,6 +14,7 @@ from rafter_core import Entry, EntryKind
 from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, SETTINGS_PATCH_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
+from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_log import GroupLog
 from rafter_transport.exchanger import Exchanger
@@ -175,6 +176,20 @@ class SystemGroup(ReplicaListener):
             self._propose(ReplaceNode(node, incarnation), on_applied)
         return None
 
+    def finalize(self, on_applied: OnApplied) -> None:
+        """As the leader, propose the nodes' highest level although it is held; see `replace`."""
+        if not self._is_ready:
+            return
+        state = self._machine.state
+        levels = _node_levels(state, self._present.present_hellos())
+        level = max([FEATURE_LEVEL, *levels.values()])
+        if level <= state.feature_level:
+            on_applied(None)
+        elif behind := [node for node in levels if levels[node] < level]:
+            on_applied(finalize_refusal(behind))
+        elif state.feature_level:  # a new cluster gets its first level from `_founding_changes`
+            self._propose(RaiseLevel(level), on_applied)
+
     def current_map(self) -> MapState | None:
         """As the leader, return the map with all changes acknowledged so far; otherwise None."""
         replica = self._replica
@@ -207,15 +222,17 @@ class SystemGroup(ReplicaListener):
         """For a new cluster, return the level and the records of the nodes that found it.
 
         The level comes first in the log. So a map at level 0 that has recorded any node belongs to
-        an old cluster, whose absent nodes may have data.
+        an old cluster, whose absent nodes may have data. A node that holds upgrades offers the
+        previous level, so that a cluster that is rebuilt during an upgrade can still go back.
         """
         if state.feature_level or any(record.incarnation for record in state.nodes.values()):
             return []
         present = self._present.present_hellos()
         hellos = {node: present[node] for node in state.nodes if node in present}
         voters = self._config.founders[:SYSTEM_VOTERS_MAX]
-        level = min([FEATURE_LEVEL, *(hello.feature_level for hello in hellos.values())])
-        if not level or 2 * len(hellos) <= len(voters):
+        offers = (hello.feature_level - hello.holds_upgrade for hello in hellos.values())
+        level = min([FEATURE_LEVEL, *offers])
+        if level <= 0 or 2 * len(hellos) <= len(voters):
             return []
         records = (record_from_hello(hello, state.nodes[node]) for node, hello in hellos.items())
         return [RaiseLevel(level), *map(UpdateNode, records)]
@@ -236,8 +253,9 @@ class SystemGroup(ReplicaListener):
                 record = record_from_hello(hello, known)
                 if record != known:
                     return UpdateNode(record)
-        level = _common_level(state, hellos)
-        if level > state.feature_level:
+        level = min([FEATURE_LEVEL, *_node_levels(state, hellos).values()])
+        is_held = any(hello.holds(state.feature_level) for hello in hellos.values())
+        if level > state.feature_level and not is_held:
             return RaiseLevel(level)
         self._complete_map, self._complete_hellos = state, dict(hellos)
         return None
@@ -254,19 +272,23 @@ class SystemGroup(ReplicaListener):
         """Do nothing: the replica reports each lost proposal."""
 
 
-def _common_level(state: MapState, hellos: Mapping[int, Hello]) -> int:
-    """Return the highest feature level that every node of the map knows.
+def finalize_refusal(behind: Collection[int]) -> str:
+    """Return why an upgrade cannot be finalized while these nodes are down or older."""
+    return f"cannot finalize the upgrade: first upgrade, start or remove node {listed(behind)}"
+
+
+def _node_levels(state: MapState, hellos: Mapping[int, Hello]) -> dict[int, int]:
+    """Return the highest feature level that each node of the map knows.
 
     A node that is not connected, or whose incarnation is not the one of the map, counts as a node
     of the oldest version: its data directory may be opened by any.
     """
-    levels = [FEATURE_LEVEL]
+    levels = dict.fromkeys(state.nodes, 0)
     for node, record in state.nodes.items():
         hello = hellos.get(node)
-        if hello is None or hello.incarnation != record.incarnation:
-            return 0
-        levels.append(hello.feature_level)
-    return min(levels)
+        if hello is not None and hello.incarnation == record.incarnation:
+            levels[node] = hello.feature_level
+    return levels
 
 
 def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) -> MapState:

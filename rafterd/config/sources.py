@@ -21,6 +21,7 @@ from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, is_secret
 ENVIRONMENT_PREFIX = "RAFTERD_"
 FILE_BYTES_MAX = 1 << 20
 
+_ALIASES = {each.alias.name: key for key, each in SETTINGS.items() if each.alias}
 _SIMILAR_PREFIX = re.compile(r"raft[a-z]*_[a-z]+__[a-z]", re.IGNORECASE)
 
 _POSITION = re.compile(r" \(at line (\d+), column \d+\)$")
@@ -84,8 +85,12 @@ def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
 
 
 def read_environment(environment: Mapping[str, str], problems: list[str]) -> dict[str, Setting]:
-    """Return the settings of the variables RAFTERD_SECTION__KEY, by section.key."""
-    settings: dict[str, Setting] = {}
+    """Return the settings of the variables RAFTERD_SECTION__KEY, and aliases, by section.key."""
+    settings = {
+        key: Setting(environment[variable], f"environment {variable}", is_text=True)
+        for variable, key in _ALIASES.items()
+        if variable in environment
+    }
     for variable, text in sorted(environment.items()):
         section, separator, name = variable.removeprefix(ENVIRONMENT_PREFIX).partition("__")
         if not (variable.startswith(ENVIRONMENT_PREFIX) and separator):
@@ -105,6 +110,7 @@ def read_environment(environment: Mapping[str, str], problems: list[str]) -> dic
 def ignored_variables(environment: Mapping[str, str]) -> list[str]:
     """Return a warning for each variable that looks like a rafterd setting but has no effect."""
     known = [f"{ENVIRONMENT_PREFIX}CONFIG", *(setting.variable for setting in SETTINGS.values())]
+    known += _ALIASES
     sentences = []
     for variable, near in misspelt(environment, ENVIRONMENT_PREFIX, known):
         if "__" not in variable:  # a variable with __ was read, or refused

@@ -34,6 +34,12 @@ class Flag(NamedTuple):
     metavar: str = ""
 
 
+class Variable(NamedTuple):
+    """A second environment variable. It has no `__`, so that older versions ignore it."""
+
+    name: str
+
+
 class Form(NamedTuple):
     """The syntax of a value, or of each item of a list. `parse` raises ValueError."""
 
@@ -62,6 +68,7 @@ class Declaration:
         self.section, self.name, self.type = section, field.name, field.type
         self.key = f"{section}.{field.name}"
         self.variable = f"RAFTERD_{section}__{field.name}".upper()
+        self.alias: Variable | None = markers.get(Variable)
         self.flag: Flag | None = markers.get(Flag)
         self.form: Form | None = markers.get(Form)
         self.redis: Redis | None = markers.get(Redis)

@@ -131,12 +131,14 @@ class Recovery:
         plan, forced = self.slots, None
         if plan is not None:
             forced = ForcedSlots(plan.table, self.groups[-1].group, target.incarnation)
-        after = AloneMap(self._map, self._config, slots=forced)
-        system = self.groups[SYSTEM_GROUP].salvaged
+        system, spare = self.groups[SYSTEM_GROUP].salvaged, None
         if system.damages or not self._map.settings.version:
             path = shard_directory(self._directory.path, self._identity.layout, 0)
-            if (spare := load_spare(path, self._directory.files)) is not None:
-                after.keep_settings(spare.settings)
+            spare = load_spare(path, self._directory.files)
+        level = 0 if spare is None else spare.feature_level
+        after = AloneMap(self._map, self._config, slots=forced, spare_level=level)
+        if spare is not None:
+            after.keep_settings(spare.settings)
         after.disown_archives()
         replicas: dict[int, int] = {}
         shards: list[list[GroupCopy]] = [[] for _ in range(target.shards)]

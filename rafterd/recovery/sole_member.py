@@ -94,8 +94,8 @@ class AloneMap:
     """The map commands that reduce the cluster to this node, with the others to be replaced.
 
     `state` is the resulting map, in which this node has a replica of each group. Every other node
-    has already left its groups, so the leaders admit the replacements one by one. Raises
-    CannotRecover.
+    has already left its groups, so the leaders admit the replacements one by one. `spare_level` is
+    the feature level of the spare map, so that a held upgrade stays held. Raises CannotRecover.
     """
 
     def __init__(
@@ -104,13 +104,17 @@ class AloneMap:
         config: Config,
         draw: Callable[[], int] = draw_incarnation,
         slots: ForcedSlots | None = None,
+        spare_level: int = 0,
     ) -> None:
         self.proposals: list[Proposal] = []
         self._machine = ClusterMapMachine(state)
         self._node = config.node.id
         if not state.groups:  # the map was lost, and with it the level of what is in other logs
             self._add(create_map_command(config))
-            self._add(RaiseLevel(FEATURE_LEVEL))
+            # In the spare map of an earlier version, the level may be outdated.
+            self._add(RaiseLevel(max(spare_level or FEATURE_LEVEL, FEATURE_LEVEL - 1)))
+        elif spare_level > state.feature_level:
+            self._add(RaiseLevel(spare_level))
         lost = {node: self._incarnation(node) or draw() for node in self.state.nodes}
         while running := list(self.state.replacements.values()):
             for item in running:

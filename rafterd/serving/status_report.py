@@ -88,6 +88,8 @@ class StatusReport(AdminMessage, tag="status-of"):
     condition: Any = 0
     expiry_seconds: Any = 0
     """The Unix time at which the node's first certificate expires."""
+    upgrade_held: Any = 0
+    """1 while the feature level is held, as far as the node knows."""
 
 
 class MapView(Protocol):
@@ -157,7 +159,8 @@ def local_report(shared: SharedState) -> list[Any]:
         if row[state_at] == GroupState.SERVING:
             row[state_at] = int(GroupState.SICK)
     expiry = min(filter(None, shared.certificate_words().tolist()), default=0)
-    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry]
+    held = shared.get(0, Counter.UPGRADE_HELD)
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry, held]
 
 
 def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[int, _Rows]]:
@@ -261,6 +264,8 @@ def status_reply(
         b"shards": shards,
         b"groups": (yield from _group_rows(table, places, rows, verdicts, shared)),
         b"feature_level": shared.feature_level,
+        b"upgrade_held": int(any(_number_at(report, 6) for report in reports.values())),
+        b"upgrade_held_by": registry.nodes_holding(shared.feature_level),
         b"replication": layout.replication or config.cluster.replication,
         b"system_voters": voters,
         b"system_usable": sorted(verdicts[0].usable.healthy),

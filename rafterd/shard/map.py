@@ -283,11 +283,13 @@ class ShardMap:
             )
 
     def _publish_feature_level(self) -> None:
-        """Let all shards of this node know when the map has a higher feature level."""
+        """Let all shards of this node know the feature level of the map, and whether it is held."""
         level, shared = self._distribution.publication.feature_level, self._boot.shared
         if level > shared.feature_level:
             shared.set_feature_level(level)
             logger.info(LogEvent("feature level raised", feature_level=level))
+        is_held = bool(self._registry.nodes_holding(shared.feature_level))
+        shared.set_counter(0, Counter.UPGRADE_HELD, int(is_held))
 
     def _publish_voters(self) -> None:
         """Let all shards of this node know who votes in the system group."""

@@ -59,9 +59,9 @@ class SpareMap:
         return load_spare(self._path.parent, self._files)
 
     def follow(self, publication: Publication) -> None:
-        """Store the map on another thread, if its nodes or users have changed. Once a second."""
+        """Store the map on another thread, if its nodes, users or level have changed."""
         is_idle = self._writing is None or self._writing.done()
-        is_new = self._stored != (publication.nodes, publication.settings)
+        is_new = self._stored != _essentials(publication)
         if is_idle and is_new and publication.feature_level >= REPAIR_LEVEL:
             self._writing = self._loop.run_in_executor(None, self._store, publication)
 
@@ -74,4 +74,8 @@ class SpareMap:
                 logger.warning(LogEvent("spare map not stored", error=error))
             self._has_warned = True
         else:
-            self._stored, self._has_warned = (publication.nodes, publication.settings), False
+            self._stored, self._has_warned = _essentials(publication), False
+
+
+def _essentials(publication: Publication) -> object:
+    return publication.nodes, publication.settings, publication.feature_level

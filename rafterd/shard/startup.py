@@ -61,6 +61,7 @@ def make_hello(boot: ShardBoot) -> Hello:
         peer_host=config.peer_address.host,
         peer_port=config.peer_address.port,
         feature_level=FEATURE_LEVEL,
+        holds_upgrade=config.cluster.hold_upgrade,
     )
 
 

@@ -101,6 +101,14 @@ def test_pods_start_together_and_resolve_before_they_are_ready() -> None:
     assert labels == objects["PodDisruptionBudget/rafter"]["spec"]["selector"]["matchLabels"]
 
 
+@pytest.mark.parametrize("value", ["null", "false", "true"])
+def test_an_upgrade_is_held_by_the_variable_that_older_images_ignore(value: str) -> None:
+    objects = render(*REQUIRED, f"holdUpgrade={value}")
+    (container,) = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]["containers"]
+    found = {each["name"]: each["value"] for each in container["env"] if "HOLD" in each["name"]}
+    assert found == ({"RAFTERD_HOLD_UPGRADE": "true"} if value == "true" else {})
+
+
 @pytest.mark.parametrize(("value", "seconds"), [("null", 3600), ("60", 60), ("0", 0)])
 def test_a_pod_has_temporary_space_and_time_to_wait_for_a_quorum(value: str, seconds: int) -> None:
     objects = render(*REQUIRED, f"quorumWaitSeconds={value}")

@@ -64,7 +64,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
             condition=1,
             expiry_seconds=1800000000,
         ),
-        "98a97374617475732d6f6605a5302e332e309196000102030405919801010409080a03020301ce6b49d200",
+        "99a97374617475732d6f6605a5302e332e309196000102030405919801010409080a03020301ce6b49d20000",
     ),
     (MemoryFull(reason=2), "92ab6d656d6f72792d66756c6c02"),
     (MemoryFree(size_bytes=1048576), "92ab6d656d6f72792d66726565ce00100000"),
@@ -157,6 +157,11 @@ def test_extra_fields_are_treated_as_in_released_versions(
             handled(type(message), item)
     else:
         assert handled(type(message), item) == ([] if item[0] == "catalog" else [message])
+
+
+def test_the_status_report_of_a_release_that_holds_no_upgrades_is_accepted() -> None:
+    item = ["status-of", 5, "0.6.0", [], [], 6, 1, 1800000000]
+    assert [report.item() for report in handled(StatusReport, item)] == [[*item, 0]]
 
 
 def test_the_status_report_of_the_first_release_is_accepted() -> None:

@@ -150,6 +150,7 @@ class FakeFrontEnd:
         self.limits = limits or ClientLimits()
         self.password = password
         self.feature_level = FEATURE_LEVEL
+        self.is_upgrade_held = False
         self.older_nodes: list[int] = []
         self.failed_logins = 0
         self.clients = ClientRegistry(self.limits.connections_max)

@@ -45,7 +45,7 @@ def command_levels():
     return {
         name: spec.needed_level([spec.name, *[b"0"] * (abs(spec.arity) - 1)])
         for name, spec in SPECS.items()
-    }
+    } | {"RAFTER.FINALIZE": SPECS["RAFTER.FINALIZE"].level}  # it runs earlier, to raise the level
 
 
 def feature_levels():

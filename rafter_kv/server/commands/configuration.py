@@ -28,6 +28,7 @@ from rafter_kv.server.commands.long_handlers import (
 from rafter_kv.server.commands.user_rules import with_passwords
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
 from rafter_kv.server.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
+from rafter_kv.server.front_end.level_errors import level_advice
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -198,7 +199,7 @@ def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
             return _refusal(word, "duplicate parameter")
         level, front_end = _LEVELS.get(name, 0), connection.front_end
         if level > front_end.feature_level and front_end.nodes_below(level):
-            return _refusal(word, f"it needs feature level {level}: upgrade and start all nodes")
+            return _refusal(word, f"it needs feature level {level}: {level_advice(front_end)}")
         is_reset = cluster is not None and name != "requirepass" and text.lower() == b"default"
         parse = parsers.get(name, partial(parse_ignored, name))
         try:

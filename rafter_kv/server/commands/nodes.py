@@ -1,10 +1,10 @@
-"""RAFTER.NODE and RAFTER.RESHARD: changes of the cluster's nodes, replicas and groups."""
+"""RAFTER.NODE, RESHARD and FINALIZE: changes of the cluster's nodes, groups and feature level."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import ARCHIVE_LEASES_LEVEL, DRILLS_LEVEL
+from rafter_core.features import ARCHIVE_LEASES_LEVEL, DRILLS_LEVEL, FINALIZE_LEVEL
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server.commands.local_command import ADMIN, server_commands
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
@@ -69,6 +69,16 @@ def _change(connection: ClientConnection, command: list[bytes]) -> Result:
 def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
     slot = connection.own_slot()
     connection.front_end.request_resharding(command[1:], slot, connection.current_position)
+    return PENDING
+
+
+@local(b"RAFTER.FINALIZE", 1, ADMIN, "7.2.4",
+       "Raises a held feature level, after which no node can be downgraded.",
+       level=FINALIZE_LEVEL, find_level=lambda _: 0,
+       differs="See [upgrading](upgrading.md).")  # fmt: skip
+def _finalize(connection: ClientConnection, _command: list[bytes]) -> Result:
+    slot, position = connection.own_slot(), connection.current_position
+    connection.front_end.request_node_change("finalize", "", False, slot, position)
     return PENDING
 
 

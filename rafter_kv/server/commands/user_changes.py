@@ -17,9 +17,16 @@ from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.results import OK, CommandError, LongCommand, finish
 from rafter_kv.server.commands.local_command import ADMIN, REGISTRY, quoted, server_commands
 from rafter_kv.server.commands.long_handlers import replicated_settings, reply_later
-from rafter_kv.server.commands.user_rules import RulesError, editing_line, lines_of, parse_users
+from rafter_kv.server.commands.user_rules import (
+    RulesError,
+    editing_line,
+    is_always_accepted,
+    lines_of,
+    parse_users,
+)
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server.front_end.acl.user_list import EditUnfinished, EditUsers
+from rafter_kv.server.front_end.level_errors import level_advice
 from rafter_kv.server.front_end.monitoring.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 
 if TYPE_CHECKING:
@@ -31,7 +38,7 @@ if TYPE_CHECKING:
     from rafter_kv.server.commands.command import Commands
     from rafter_kv.server.front_end.front_end import ClientConnection, ClientRegistry, FrontEnd
 
-_COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+](\w+)")
+_COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+]([\w.]+)")
 _KEEPS_DEFAULT: Final = "-ERR The 'default' user cannot be removed"
 _INLINE_NAMES_MAX: Final = 2048
 
@@ -95,9 +102,9 @@ class _UserEdit:
         """Older nodes would disable a user whose rules name a command that they do not know."""
         level = max(self._front_end.feature_level, SETTINGS_LEVEL)
         for named in {*_COMMAND_RULE.findall(rule)}:
-            spec = REGISTRY.get(named.upper())
+            spec = None if is_always_accepted(named) else REGISTRY.get(named.upper())
             if spec and spec.level > level and self._front_end.nodes_below(spec.level):
-                reason = f"it needs feature level {spec.level}: upgrade and start all nodes"
+                reason = f"it needs feature level {spec.level}: {level_advice(self._front_end)}"
                 raise RulesError(reason, rule, reason)
 
 

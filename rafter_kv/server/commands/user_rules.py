@@ -306,6 +306,11 @@ class _Categories:
 _CATEGORIES: Final = _Categories()
 
 
+def is_always_accepted(name: bytes) -> bool:
+    """Return whether versions that lack a command still accept rules about it."""
+    return _ONLY_IN_REDIS.fullmatch(name.lower()) is not None
+
+
 def _named(rule: bytes, commands: Commands) -> set[bytes]:
     if rule[1:2] == b"@":
         names = _CATEGORIES.of(commands).get(rule[2:].decode("utf-8", "replace"))

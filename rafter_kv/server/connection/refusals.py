@@ -18,6 +18,7 @@ from rafter_kv.server.commands.local_command import unknown_command
 from rafter_kv.server.commands.permissions import why_forbidden
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.routes import valid_route
+from rafter_kv.server.front_end.level_errors import level_refusal
 
 if TYPE_CHECKING:
     from rafter_kv.data.command_spec import CommandSpec
@@ -128,14 +129,6 @@ def take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
 def _needs_cluster(spec: CommandSpec) -> bool:
     """Whether a command would wait for the cluster, and might run once the node is admitted."""
     return spec.handler is None or Trait.NEEDS_CLUSTER in spec.traits
-
-
-def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
-    """Return the error for a command that needs a higher feature level than the cluster has."""
-    return (
-        f"-ERR '{command[0].decode().lower()}' needs feature level {level}, the cluster is at "
-        f"{front_end.feature_level}: upgrade and start all nodes, see rafter-cli status"
-    )
 
 
 def refuse_forbidden(

@@ -483,8 +483,12 @@ class FrontEnd(Groups, Protocol):
     def clients(self) -> ClientRegistry:
         """The connections of this shard."""
 
+    @property
+    def is_upgrade_held(self) -> bool:
+        """Whether the feature level rises only with RAFTER.FINALIZE."""
+
     def nodes_below(self, level: int) -> Sequence[int]:
-        """Return the nodes that keep the cluster from a feature level: down, or of an old version.
+        """Return the nodes that keep the cluster from a feature level: down, older, or holding it.
 
         Without any, the cluster is about to have that level.
         """

@@ -51,6 +51,7 @@ from rafter_kv.server.commands.replication import wait_for_replicas
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.acl.user import User
 from rafter_kv.server.front_end.caching.tracked_keys import READ_KEYS_MAX
+from rafter_kv.server.front_end.level_errors import level_refusal
 from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.front_end.monitoring.key_sampler import Sample
 from rafter_kv.server.script_effects.fiber import Fiber
@@ -365,10 +366,10 @@ class ScriptRun(ScriptCalls):
             if refusal is not None:
                 return refusal
         if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
-            return _UNKNOWN
+            return self._held_error(spec, command) or _UNKNOWN
         name = command[0] = spec.name
         if self._is_below_level and self._needs_newer_level(spec, command):
-            return SYNTAX_ERROR  # as the replicas would find
+            return self._held_error(spec, command) or SYNTAX_ERROR  # as the replicas would find
         if self._calls is not None:
             self._note_call(self._calls, command)
         try:
@@ -405,6 +406,13 @@ class ScriptRun(ScriptCalls):
             self.searches = SearchBudget(self._fiber, self._environment.now_seconds)
         groups = self._data.locked_groups(self._database)
         return self.searches.run_in_script(LockedSearch(groups, command, self._user))
+
+    def _held_error(self, spec: CommandSpec, command: list[bytes]) -> str:
+        """Return the error for a command above the cluster's level, if that level is held."""
+        front_end = self._environment.front_end
+        if not front_end.is_upgrade_held:
+            return ""
+        return level_refusal(command, spec.needed_level(command), front_end)
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)

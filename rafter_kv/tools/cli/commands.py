@@ -51,6 +51,7 @@ from rafter_kv.tools.cli.reshard import reshard
 from rafter_kv.tools.cli.restore import restore
 from rafter_kv.tools.cli.status import write_status
 from rafter_kv.tools.cli.top import top
+from rafter_kv.tools.cli.upgrade import upgrade
 from rafter_kv.tools.cli.watch import watch
 
 EXIT_NOT_FOUND: Final = 3
@@ -389,6 +390,7 @@ cli.add_command(replicas)
 cli.add_command(balance)
 cli.add_command(reshard)
 cli.add_command(top)
+cli.add_command(upgrade)
 cli.add_command(watch)
 
 

@@ -83,7 +83,7 @@ def wait_safe_to_stop(settings: Settings, name: str) -> None:
     one node at a time. The command keeps waiting while no node answers.
     """
     with settings.client() as client:
-        earlier = _wait(client, lambda _: "")
+        earlier = wait_until_done(client, lambda _: "")
         found = [
             number_of(row.get("id"))
             for row in earlier.nodes
@@ -112,7 +112,7 @@ def wait_safe_to_stop(settings: Settings, name: str) -> None:
             earlier = status
             return f"group {listed(groups)} needs node {found[0]} for a quorum" if groups else ""
 
-        _wait(client, needed)
+        wait_until_done(client, needed)
     settings.output().fields({"id": found[0]}, plain="OK")
 
 
@@ -146,7 +146,7 @@ def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: boo
         action = b"SERVE" if undo else b"DRAIN"
         _change(client, b"RAFTER.NODE", action, number, force=force and not undo)
         if not (undo or no_wait):
-            _wait(client, lambda status: _groups_left(status, number))
+            wait_until_done(client, lambda status: _groups_left(status, number))
     settings.output().fields({"node": number, "drained": not undo}, plain="OK")
 
 
@@ -164,7 +164,9 @@ def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
         _change(client, b"RAFTER.NODE", b"REMOVE", number, force=force)
         if not no_wait:
             try:
-                _wait(client, lambda status: _groups_left(status, number, is_removed=True))
+                wait_until_done(
+                    client, lambda status: _groups_left(status, number, is_removed=True)
+                )
             except NodeRemoved as error:
                 if error.node != number:
                     raise
@@ -210,7 +212,7 @@ def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None
     with settings.client() as client:
         _change(client, b"RAFTER.NODE", b"REPLICATION", count, force=force)
         if not no_wait:
-            _wait(client, left)
+            wait_until_done(client, left)
     settings.output().fields({"replicas": count}, plain="OK")
 
 
@@ -246,7 +248,7 @@ def _has_replica(group: Record, number: int) -> bool:
     return any(replica.get("node") == number for replica in records_of(group["replicas"]))
 
 
-def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> ClusterStatus:
+def wait_until_done(client: Client, progress: Callable[[ClusterStatus], str]) -> ClusterStatus:
     """Print the remaining work until there is none, and return the status that shows it.
 
     Keeps asking while no node answers, or the node is busy.

@@ -121,6 +121,12 @@ def _verdict(status: ClusterStatus) -> Iterator[str]:
             f"Commands that need feature level {level} are refused until every node is up and "
             f"supports that level. Upgrade or start: node {', '.join(older)}."
         )
+    if holding := status.others.get("upgrade_held_by"):
+        yield (
+            f"The feature level is held at {cell_text(status.others.get('feature_level'))} by node "
+            f"{cell_text(holding)}, so you can still downgrade. To raise it for good, run:"
+        )
+        yield "rafter-cli upgrade finalize"
 
 
 def _summary_tables(status: ClusterStatus) -> Iterator[_Table]:

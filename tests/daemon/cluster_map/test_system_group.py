@@ -384,3 +384,57 @@ def test_a_late_initial_member_keeps_its_replicas_until_it_counts_as_lost() -> N
     for seconds in (0, 599, 601):
         clock.append(seconds)
         assert (planner.next_change(state, [1, 2, 4]) is not None) == (seconds > 600)
+
+
+def held_by_node_2(level: int) -> Bench:
+    """Return a leader without the setting, whose cluster is at a level."""
+    bench = Bench(log_of(RaiseLevel(level)))
+    bench.world.hellos = {
+        node: hello_of(node, feature_level=FEATURE_LEVEL, holds_upgrade=node == 2)
+        for node in (1, 2)
+    }
+    bench.lead()
+    bench.settle()
+    return bench
+
+
+def finalize(bench: Bench) -> str | None:
+    refusals: list[str | None] = []
+    bench.system.finalize(refusals.append)
+    bench.settle()
+    (refusal,) = refusals
+    return refusal
+
+
+@pytest.mark.parametrize("level", [FEATURE_LEVEL - 2, FEATURE_LEVEL - 1])
+def test_one_node_holds_the_level_until_the_upgrade_is_finalized(level: int) -> None:
+    bench = held_by_node_2(level)
+    assert bench.machine.state.feature_level == level
+    assert finalize(bench) is None
+    assert bench.machine.state.feature_level == FEATURE_LEVEL
+    del bench.world.hellos[2]
+    assert finalize(bench) is None, "a repetition needs nobody"
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        None,
+        {"feature_level": FEATURE_LEVEL - 1},
+        {"feature_level": FEATURE_LEVEL, "incarnation": 9},
+    ],
+)
+def test_no_upgrade_is_finalized_while_a_node_is_down_older_or_wiped(changes: Any) -> None:
+    bench = held_by_node_2(FEATURE_LEVEL - 1)
+    del bench.world.hellos[2]
+    if changes:
+        bench.world.hellos[2] = hello_of(2, **changes)
+    assert str(finalize(bench)).endswith("first upgrade, start or remove node 2")
+    assert bench.machine.state.feature_level == FEATURE_LEVEL - 1
+
+
+def test_the_level_rises_once_no_node_holds_it() -> None:
+    bench = held_by_node_2(FEATURE_LEVEL - 1)
+    bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)
+    bench.settle()
+    assert bench.machine.state.feature_level == FEATURE_LEVEL

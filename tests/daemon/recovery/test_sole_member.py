@@ -147,3 +147,13 @@ def test_an_earlier_replacement_that_waits_goes_on(tmp_path: Path) -> None:
     state = apply(usual_map(tmp_path), [(EntryKind.NORMAL, command)])
     after = apply(state, AloneMap(state, config).proposals)
     assert after.replacements[3] == Replacement(3, INCARNATIONS[3], Phase.LEAVING, [])
+
+
+@pytest.mark.parametrize("level", [FEATURE_LEVEL - 1, FEATURE_LEVEL])
+def test_a_recovery_neither_finalizes_an_upgrade_nor_undoes_that(
+    tmp_path: Path, level: int
+) -> None:
+    config = make_config(tmp_path)
+    early = apply(MapState(), [(entry.kind, entry.payload) for entry in map_entries(config)])
+    for salvaged in (MapState(), early):
+        assert AloneMap(salvaged, config, spare_level=level).state.feature_level == level
