@@ -64,6 +64,14 @@ def test_a_long_command_stops_at_the_item_that_does_not_fit(client: Any, key: st
     assert client.bf().mexists(key, *range(4000)) == added + [0] * 1000
 
 
+@pytest.mark.parametrize(("protocol", "name"), [(2, b"number"), (3, b"boolean")])
+def test_a_script_gets_booleans_only_in_resp3(client: Any, protocol: int, name: bytes) -> None:
+    script = f"""redis.setresp({protocol})
+        local one, many = redis.call('BF.ADD', 'a', 1), redis.call('BF.MEXISTS', 'b', 1)
+        return {{type(one), type(many[1])}}"""
+    assert client.eval(script, 2, "a", "b") == [name, name]
+
+
 def test_a_filter_too_large_to_travel_is_used_with_a_key_of_another_group(client: Any) -> None:
     client.bf().reserve("a", 0.01, 2 * OF_100_MB)
     assert client.pipeline().execute_command("BF.ADD", "a", "x").incr("b").execute() == [1, 1]

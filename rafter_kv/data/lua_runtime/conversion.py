@@ -62,7 +62,9 @@ class TableBuilder:
         if type(result) is str:
             return self.field(b"ok", result[1:].encode())
         if type(result) is bool:
-            return result if protocol == 3 else int(result)
+            if protocol == 3:  # compiled, a conditional expression would make an int of it
+                return result
+            return int(result)
         if type(result) is float:
             return self._double(double_text(result), protocol)
         if isinstance(result, LongResult):
