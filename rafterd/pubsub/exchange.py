@@ -117,7 +117,8 @@ class MessageExchange(MessageHub):
         kind, channel, text = message
         self.tell(channel, text, kind)
         for peer in self._listeners(kind, channel):
-            if peer[0] not in self._gateways.by_node or self._peers.shard_count(peer[0]) == 1:
+            is_relayed = peer[0] in self._gateways.by_node and self._peers.shard_count(peer[0]) > 1
+            if not is_relayed and peer[0] != self._peers.place[0]:
                 continue
             if peer not in self._unfenced:
                 self._call_soon(partial(self._fence, peer))

@@ -214,9 +214,21 @@ def test_the_reply_to_a_script_waits_only_for_the_shards_that_carry_its_messages
     assert not leader.holds
 
 
+def test_the_reply_to_a_script_waits_for_a_busy_shard_of_the_leaders_node() -> None:
+    world = World({1: 2, 2: 2})
+    world.result(world.shards[1, 1].subscribe(Listener(), b"news"))
+    leader, thaw = world.shards[1, 0], world.freeze((1, 1))
+    leader.run_script(b"news", "a")
+    world.run(steps=10)
+    assert leader.holds == ["a"]
+    thaw()
+    world.run(steps=10)
+    assert not leader.holds
+
+
 def test_scripts_wait_for_a_frozen_gateway_once() -> None:
     world = World(NODES)
-    world.subscribe_all(b"news")
+    world.result(world.shards[2, 1].subscribe(Listener(), b"news"))
     world.freeze((2, 0))
     for steps in (110, 1):
         world.shards[1, 0].run_script(b"news", "a")
