@@ -164,7 +164,7 @@ def label(action):
 
 
 def soak(cluster, directory, sessions, seconds):
-    """Return the series, and the account of the jobs. A failed client or event ends it early."""
+    """Return the series, the account of the jobs, and whether all events ended under load."""
     began, ports = time.monotonic(), [node.client_port for node in cluster]
     program = ["node", Path(__file__).with_name("jobs.js"), f"redis://{cluster[1].endpoint}"]
     environment = {**os.environ, "NODE_PATH": str(PROGRAMS / "node_modules")}
@@ -187,6 +187,7 @@ def soak(cluster, directory, sessions, seconds):
                 working.get()
             if events.done():
                 events.result()
+        is_complete = events.done()
         account = json.loads(jobs.communicate(timeout=300)[0])
         events.result()
         latencies, errors, changes = working.get(600)
@@ -196,7 +197,7 @@ def soak(cluster, directory, sessions, seconds):
         intervals[int((moment - began) / seconds * INTERVALS)].append(1000 * latency)
     memory, disk = zip(*samples, strict=True)
     p99 = [sorted(each)[len(each) * 99 // 100] for each in intervals]
-    return {"memory, MiB": memory, "disk, MiB": disk, "p99, ms": p99}, account
+    return {"memory, MiB": memory, "disk, MiB": disk, "p99, ms": p99}, account, is_complete
 
 
 @click.command(help=__doc__)
@@ -219,7 +220,7 @@ def main(minutes, sessions, groups, shards, output):
             with connect(cluster[1].client_port, seconds=60) as client:
                 for count in load.preparing(client, sessions):
                     say(f"{count:,} of {sessions:,} sessions are written")
-            series, account = soak(cluster, Path(directory), sessions, 60 * minutes)
+            series, account, is_complete = soak(cluster, Path(directory), sessions, 60 * minutes)
             garbage = sum(node.metric("rafter_garbage_objects_total") for node in cluster)
             passes = sum(node.metric("rafter_defragmentations_total") for node in cluster)
             say(f"{garbage:.0f} objects in reference cycles, {passes:.0f} defragmentations")
@@ -234,6 +235,8 @@ def main(minutes, sessions, groups, shards, output):
     problems = re.findall(".*Traceback.*", logs) + [check.stdout + check.stderr] * bool(
         check.returncode
     )
+    if not is_complete:
+        problems.append("no verdict: the events outlasted the load; raise --minutes")
     if account["lost"] or not account["added"]:
         problems.append("jobs are missing")
     for name, early, late, has_grown in growth(series):

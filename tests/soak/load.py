@@ -92,7 +92,8 @@ def run(ports, sessions, end_seconds):
                 request(client)
                 has_succeeded = True
             except redis.RedisError as error:
-                errors[type(error).__name__] += 1
+                is_generic = type(error) is redis.ResponseError
+                errors[str(error).split(": ")[-1][:40] if is_generic else type(error).__name__] += 1
                 client = next(clients)
             latencies.append((began, time.monotonic() - began))
             time.sleep(max(0, began + 1 / per_second - time.monotonic()))
