@@ -30,13 +30,15 @@ TYPES: dict[str, Callable[[int, bytes], Command]] = {
     "ttl-hash": lambda key, text: ["HSETEX", key, "EX", 90_000, "FIELDS", 1, text[:8], text],
     "zset": lambda key, text: ["ZADD", key, text[:8], text],
     "stream": lambda key, text: ["XADD", key, "*", "data", text],
+    "idmp-stream": lambda key, text: ["XADD", key, "IDMP", "p", text[:8], "*", "data", text],
+    "pending-stream": lambda key, text: ["XADD", key, "*", "data", text],
 }
 SHAPES = [
     *[f"{name}:1:{size}" for name in ("string", "json") for size in (20, 400, 3000)],
     *[
         f"{name}:{n}:{size}"
         for name in [*TYPES][2:]
-        for n in (20, 2000)
+        for n in (3, 20, 2000)
         for size in (100, 400, 1000)
     ],
 ]
@@ -44,26 +46,29 @@ KEYS_AT_ONCE = 50
 SETTLE_SECONDS = 6
 
 
-def send(port: int, commands: Iterable[Command], depth: int) -> int:
-    """Send commands until they end or the node is full; return how many were sent."""
-    count, rest = 0, iter(commands)
+def send(port: int, commands: Iterable[Command], depth: int) -> None:
+    """Send commands until they end or the node is full."""
+    rest = iter(commands)
     with socket.create_connection((HOST, port), 60) as connection:
         while batch := [*itertools.islice(rest, depth)]:
             connection.sendall(b"".join(map(pack_command, batch)) + b"PING\r\n")
-            count, replies = count + len(batch), b"\n"
+            replies = b"\n"
             while not replies.endswith(b"+PONG\r\n"):
                 replies += connection.recv(1 << 16) or b"\n-closed+PONG\r\n"
             if b"\n-OOM" in replies:
                 break
             assert b"\n-" not in replies, replies[:200]
-    return count
 
 
 def filling(name: str, members: int, size_bytes: int, count: int) -> Iterator[Command]:
-    """Yield commands that each add a member."""
+    """Yield commands that add so many members."""
     for number in range(count):
         key = number // (members * KEYS_AT_ONCE) * KEYS_AT_ONCE + number % KEYS_AT_ONCE
         yield TYPES[name](key, (b"%08d" % number).ljust(size_bytes, b"."))
+        if name == "pending-stream":
+            if number // KEYS_AT_ONCE % members == 0:
+                yield ["XGROUP", "CREATE", key, "group", 0]
+            yield ["XREADGROUP", "GROUP", "group", "consumer", "COUNT", 1, "STREAMS", key, ">"]
 
 
 def measure(shape: str, options: argparse.Namespace) -> list[float]:
@@ -84,9 +89,9 @@ def measure(shape: str, options: argparse.Namespace) -> list[float]:
             return sizes[-1]
 
         client.config_set("maxmemory", limit_bytes)
-        count = send(port, filling(name, members, size_bytes, limit_bytes), 200)
+        send(port, filling(name, members, size_bytes, limit_bytes), 200)
         ratios = [settled_growth()]
-        keys = [k for k in range(count // members + KEYS_AT_ONCE) if draw.random() > options.kept]
+        keys = [k for k in range(client.dbsize()) if draw.random() > options.kept]
         send(port, (["PEXPIRE", key, 1] for key in keys), 200)
         wait_for(lambda: not client.info("keyspace")["db0"]["expires"], "the keys expire", 300)
         ratios.append(settled_growth())

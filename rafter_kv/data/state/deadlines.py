@@ -12,7 +12,7 @@ from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
 from rafter_kv.data.state.removed import RemovedBuckets
-from rafter_kv.data.values.relocation import fill_free_lists
+from rafter_kv.data.values.relocation import fill_free_lists, relocated_number
 
 HEAP_SLACK: Final = 32
 """Stale entries that a bucket's heap may have beyond the number of live ones."""
@@ -56,8 +56,9 @@ class Deadlines:
         if self.by_bucket[number] is NO_KEYS:
             self.by_bucket[number], self._heaps[number] = {}, []
         bucket, heap = self.by_bucket[number], self._heaps[number]
-        bucket[key] = deadline_ms
-        heappush(heap, (deadline_ms, key))
+        shared_ms: Any = deadline_ms  # compiled code would make two objects
+        bucket[key] = shared_ms
+        heappush(heap, (shared_ms, key))
         if heap[0][0] == deadline_ms:
             self._push_bucket(deadline_ms, number)
         self._trim(number)
@@ -93,9 +94,9 @@ class Deadlines:
     def relocate(self, number: int, names: dict[bytes, bytes]) -> None:
         """Build a bucket anew in memory. `names` has the new objects of keys."""
         if self.by_bucket[number]:
-            # The sum is a new object.
-            heap = [(ms + 0, names.get(key, key)) for key, ms in self.by_bucket[number].items()]
-            fill_free_lists(has_pairs=True)
+            old = self.by_bucket[number].items()
+            heap = [(relocated_number(ms), names.get(key, key)) for key, ms in old]
+            fill_free_lists(tuple_length=2)
             self.by_bucket[number], self._heaps[number] = {key: ms for ms, key in heap}, heap
             heapify(heap)
 

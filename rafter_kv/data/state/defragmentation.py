@@ -12,7 +12,8 @@ from rafter_kv.data.state.stored_keys import StoredKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.data.values.relocation import Relocation, fill_free_lists, relocated
+from rafter_kv.data.values.relocation import Relocation, Replaced, fill_free_lists, relocated
+from rafter_kv.data.values.stream import Stream
 
 _PAGES_AT_ONCE: Final = 2048
 """Pages have many sizes, and the C library reuses the last few freed blocks of each size first."""
@@ -23,6 +24,10 @@ _REBUILT_BYTES_MAX: Final = 32 << 10
 def defragmenting(keys: StoredKeys) -> Relocation:
     """Move the data. Advance it only between entries, and while the keyspace is not frozen."""
     old_pages: list[bytes] = []
+    replaced = Replaced()
+    if keys.key_count:
+        fill_free_lists(tuple_length=2)  # deadlines
+        fill_free_lists(tuple_length=3)  # pending entries
 
     def move_page(page: bytes) -> bytes:
         if len(old_pages) >= _PAGES_AT_ONCE:
@@ -36,12 +41,13 @@ def defragmenting(keys: StoredKeys) -> Relocation:
         if keys.field_deadlines is not None:
             keys.field_deadlines.relocate(number, names)
         for key in names.values():
-            yield from _moving_value(keys, key)
+            yield from _moving_value(keys, key, replaced)
             yield None
+    replaced.free()
     yield None  # a shard may have a thousand empty groups
 
 
-def _moving_value(keys: StoredKeys, key: bytes) -> Relocation:
+def _moving_value(keys: StoredKeys, key: bytes, replaced: Replaced) -> Relocation:
     value = keys.table.get_object(key)
     if isinstance(value, bytes):
         keys.exchange(key, relocated(value))
@@ -50,9 +56,13 @@ def _moving_value(keys: StoredKeys, key: bytes) -> Relocation:
     elif value is None or value.readers:
         return
     elif value.counted_bytes <= _REBUILT_BYTES_MAX:
+        replaced.add(value)
         keys.exchange(key, _rebuilt(value))
-        fill_free_lists()
     else:
+        if isinstance(value, Stream):
+            value = value.fork()  # which copies each part that it then touches
+            keys.exchange(key, value)
+            fill_free_lists()
         for _ in value.relocating():
             yield None
             if keys.table.get_object(key) is not value:

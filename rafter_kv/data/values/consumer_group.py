@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from rafter_kv.costs import CHANGE_COST, Incremental
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, IdTable
+from rafter_kv.data.values.relocation import Relocation, Replaced, relocated_number
 from rafter_kv.data.values.table import Table
 
 NEVER: Final = -1
@@ -226,6 +227,44 @@ class ConsumerGroup:
         self.released.pop(old[1])
         if not len(self.released):
             self.released = None
+
+    # -- defragmentation
+
+    def relocating(self, replaced: Replaced) -> Relocation:
+        """Move the parts of a new fork in memory."""
+        self.last_id, self._last = relocated_number(self.last_id), None
+        self.read_count = relocated_number(self.read_count)
+        self.consumers = self.consumers.relocated()
+        for name in self.consumers.scanning():
+            self._relocate_consumer(name, replaced)
+            yield None
+        for entry_id in self.pending.scanning():
+            self._relocate_pending(relocated_number(entry_id), replaced)
+            yield None
+
+    def _relocate_consumer(self, name: bytes, replaced: Replaced) -> None:
+        old, consumer = self.consumer(name), self.own_consumer(name)
+        if consumer is not None:
+            if len(consumer.pending.chunks) <= 1:
+                replaced.add(old)
+            consumer.seen_ms = relocated_number(consumer.seen_ms)
+            consumer.active_ms = relocated_number(consumer.active_ms)
+
+    def _relocate_pending(self, entry_id: int, replaced: Replaced) -> None:
+        old = self.pending.get(entry_id)
+        if old is None:
+            return
+        owner = None if old[0] is None else self.own_consumer(old[0])
+        if old != self._last:
+            self._last = (None if owner is None else owner.name, relocated_number(old[1]), old[2])
+        pending = self._last
+        self.pending.share(entry_id, pending, replaced)
+        if owner is not None:
+            owner.pending.share(entry_id, pending, replaced)
+        elif self.released is not None:
+            self.released.share(pending[1], entry_id, replaced)
+        if self._queue is not None and self._queue.get(turn := _turn(entry_id, pending)):
+            self._queue.share(turn, True, replaced)
 
     # -- the queue
 

@@ -40,6 +40,7 @@ _ARRAY_MARK_MIN: Final = 0x90
 """A msgpack array begins with such a byte, and a zlib stream with a lower one."""
 _CHUNK_BYTES: Final = 560
 _OBJECT_BYTES: Final = 48
+_SHARED_BYTES_MAX: Final = 2048
 
 # The bits of a place, highest first: block, offset, length (0: the whole block), has own names.
 _BLOCK_SHIFT: Final = 25
@@ -55,6 +56,12 @@ _LISTED: Final = len(_LAYOUTS)
 @lru_cache(maxsize=256)
 def _inflated(block: bytes) -> bytes:
     return zlib.decompress(block, 12, _BLOCK_BYTES)
+
+
+@lru_cache(maxsize=64)
+def _shared_names(packed: bytes) -> list[bytes]:
+    """Most streams have the same names, which would take more memory than a few entries."""
+    return unpack_fields(packed)
 
 
 class EntryChunk:
@@ -84,14 +91,15 @@ class EntryChunk:
     def __init__(self, generation: int, base_id: int, names: list[bytes]) -> None:
         self.generation = generation
         self.base_id = base_id
-        self.names = names
+        packed = pack_fields(names)
+        self.names = _shared_names(packed) if len(packed) <= _SHARED_BYTES_MAX else names
         self.removed = 0
         self.popped_id = 0
         """The highest ID that was deleted. A node of Redis keeps it, which XTRIM with ~ shows."""
         self.size_bytes = 0
         """The nominal size of the entries."""
         self._base_ms = base_id >> SEQUENCE_BITS
-        self._names_bytes = len(pack_fields(names)) - len(pack_fields(names[1::2]))
+        self._names_bytes = len(packed) - len(pack_fields(names[1::2]))
         self.memory_bytes = _CHUNK_BYTES + self._names_bytes
         self._layout, self._shift, self._key_limit = 0, 8, 1 << 16
         self._keys: Any = array("H")
@@ -108,7 +116,6 @@ class EntryChunk:
 
     def relocating(self) -> Relocation:
         """Move the entries in memory."""
-        self._keys, self._places = self._keys[:], self._places[:]
         return relocating_strings(self._blocks)
 
     def copy(self, generation: int) -> EntryChunk:

@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 from rafter_kv.data.values.entry_chunk import EntryChunk, has_names
 from rafter_kv.data.values.id_table import ID_MAX
+from rafter_kv.data.values.relocation import Relocation, fill_free_lists, relocated_number
 
 Entries: TypeAlias = tuple[list[int], list[list[bytes]]]
 """IDs, and for each the names and values of its entry in turn."""
@@ -228,6 +229,17 @@ class EntryTable:
             raise ValueError(f"the ID {chunk.base_id} is out of order")
         self._add(chunk)
         self.last_id = chunk.id_at(-1)
+
+    def relocating(self) -> Relocation:
+        """Move the chunks of a new fork in memory."""
+        self.last_id, number = relocated_number(self.last_id), 0
+        while number < len(self.chunks):
+            chunk = self._take(number)
+            self._count_in(chunk)
+            fill_free_lists()
+            self._bases[number] = chunk.base_id = relocated_number(chunk.base_id)
+            yield from chunk.relocating()
+            number += 1
 
     def allocations(self) -> list[Sized]:
         """Return the chunks, so that they can be freed one by one."""

@@ -12,6 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
+from rafter_kv.data.values.relocation import Replaced
 from rafter_kv.data.values.untracked import untracked
 
 CHUNK_IDS_MAX: Final = 128
@@ -164,6 +165,24 @@ class IdTable:
         other.chunks, other._bases = self.chunks.copy(), self._bases.copy()
         other._count = self._count
         return other
+
+    def scanning(self) -> Iterator[int]:
+        """Iterate over the IDs while the table may change. Some may be gone by their turn."""
+        first, last = 0, self.last_id
+        while ids := self.between(first, last, CHUNK_IDS_MAX)[0]:
+            first = ids[-1] + 1
+            yield from ids
+
+    def share(self, entry_id: Any, value: Any, replaced: Replaced) -> None:  # noqa: ANN401
+        """Use equal objects for an ID that is present, and for its value."""
+        number = bisect_right(self._bases, entry_id)
+        if self.chunks[number].generation != self._generation:
+            replaced.add(self.chunks[number])
+        chunk = self._own(number)
+        at = bisect_left(chunk.ids, entry_id)
+        chunk.ids[at], chunk.values[at] = entry_id, value
+        if number and not at:
+            self._bases[number - 1] = entry_id
 
     def allocations(self) -> list[Sized]:
         """Return the chunks, so that they can be freed one by one."""

@@ -11,6 +11,7 @@ from typing import Final
 
 from rafter_kv.costs import Incremental
 from rafter_kv.data.values.id_table import SEQUENCE_BITS, IdTable
+from rafter_kv.data.values.relocation import Relocation, Replaced
 from rafter_kv.data.values.table import Table
 
 DURATION_DEFAULT: Final = 100
@@ -136,6 +137,31 @@ class Producers:
         for producer in self._by_name.values():
             parts += producer.requests.allocations() + producer.ranks.allocations()
         return parts + self._by_name.allocations()
+
+    def relocating(self, replaced: Replaced) -> Relocation:
+        """Move the parts of a new fork in memory."""
+        self._by_name = self._by_name.relocated()
+        for name in self._by_name.scanning():
+            for request in self._relocate_producer(name, replaced):
+                rank = self._rank_of(name, request)
+                if rank >= 0:
+                    producer = self._own(name)
+                    producer.ranks.put(request, rank.to_bytes(_RANK_BYTES, "big"))
+                    producer.requests.share(rank, request, replaced)
+                    self._names.share(rank, producer.name, replaced)
+                yield None
+            yield None
+
+    def _relocate_producer(self, name: bytes, replaced: Replaced) -> Iterator[bytes]:
+        """Move a producer if it still exists, and return its requests."""
+        old: _Producer | None = self._by_name.get(name)
+        if old is None:
+            return iter(())
+        if len(old.requests.chunks) <= 1:
+            replaced.add(old)
+        producer = self._own(name)
+        producer.name, producer.ranks = name, producer.ranks.relocated()
+        return producer.ranks.scanning()
 
     def _first_live(self, now_ms: int) -> int:
         return max(0, now_ms - 1000 * self.duration_seconds + 1) << (SEQUENCE_BITS + _TIE_BITS)

@@ -14,7 +14,7 @@ from rafter_kv.data.values.entry_chunk import EntryChunk, pack_fields, unpack_fi
 from rafter_kv.data.values.entry_table import EntryTable
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.data.values.producers import Producers
-from rafter_kv.data.values.relocation import Relocation
+from rafter_kv.data.values.relocation import Relocation, Replaced, fill_free_lists, relocated_number
 from rafter_kv.data.values.table import Table
 
 EMPTY_BYTES: Final = 900
@@ -402,10 +402,22 @@ class Stream(Collection):
             group.deliver(_joined(ms, sequence), name, time_ms, deliveries)
 
     def relocating(self) -> Relocation:
-        number = 0
-        while number < len(self.entries.chunks):
-            yield from self.entries.chunks[number].relocating()
-            number += 1
+        """See `Collection`. Only a new fork moves completely."""
+        replaced = Replaced()
+        self.last_id, self.groups = relocated_number(self.last_id), self.groups.relocated()
+        yield from self.entries.relocating()
+        for name in self.groups.scanning():
+            group = self.own_group(name)
+            fill_free_lists()
+            if group is not None:
+                for _ in group.relocating(replaced):
+                    yield None
+                    if self.group(name) is not group:
+                        break
+            yield None
+        if self.producers is not None:
+            yield from self.producers.relocating(replaced)
+        replaced.free()
 
     def allocations(self) -> list[Sized]:
         allocations = [*self.entries.allocations()]

@@ -477,6 +477,19 @@ class Table:
                 yield from bucket.relocating(move_member)
             number += 1
 
+    def relocated(self) -> Table:
+        """Like `fork`, but the members of a small table are moved in memory."""
+        if self.has_columns:
+            return self.fork()
+        return Table(DictBucket({relocated(member): value for member, value in self.items()}))
+
+    def scanning(self) -> Iterator[bytes]:
+        """Iterate over the members while the table may change. Some may be gone by their turn."""
+        position = -1
+        while position:
+            position, members = self.scan(max(0, position), BUCKET_MEMBERS_MAX)
+            yield from members
+
     def relocate_member(self, member: bytes) -> bytes:
         """Move a long member in memory, and return its new object."""
         digest, moved = self._digest(member), relocated(member)

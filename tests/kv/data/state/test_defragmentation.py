@@ -10,6 +10,8 @@ import pytest
 
 from rafter_core.slices import freeing
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.results import is_error
+from tests.kv.data.commands.stream_kit import Group
 from tests.kv.data.machine.kit import Log, image, read, restored, write
 
 # By type: commands that add a member, remove one, and read all. @ is a number, and # a member.
@@ -23,6 +25,17 @@ TYPES = {
     "zset": (b"ZADD k @ #", b"ZPOPMAX k", b"ZRANGE k 0 99"),
     "stream": (b"XADD k * f #", b"XREADGROUP GROUP g c@ COUNT 1 STREAMS k >", b"XPENDING k g"),
 }
+CONSUMING = (
+    "XADD s IDMP producer{few} request{n} * f v",
+    "XREADGROUP GROUP group consumer{few} COUNT 1 CLAIM 9000 STREAMS s >",
+    "XNACK s group FAIL IDS 1 5000-{n}",
+    "XACKDEL s group IDS 1 5000-{n}",
+    "XCLAIM s group consumer{few} 0 5000-{n}",
+    "XGROUP DELCONSUMER s group consumer{few}",
+    "XTRIM s MAXLEN {n}",
+    "XCFGSET s IDMP-MAXSIZE {n}",
+    "XGROUP DESTROY s group",
+)
 
 
 def line(template: bytes, number: int, size_bytes: int) -> bytes:
@@ -81,6 +94,63 @@ def test_a_replica_that_defragments_between_writes_stays_equal(
             other, other_log, now_ms, b"SET a 1", *lines
         )
         assert restored(machine).hash() == other.hash()
+
+
+def consumed_stream() -> Group:
+    """Return a stream that is too large to be rebuilt, with all that a stream can have."""
+    group = Group()
+    group.now_ms = 5000
+    group("XGROUP CREATE s group 0 MKSTREAM")
+    for number in range(300):
+        for each in CONSUMING[:2]:
+            assert not is_error(group(each.format(n=number, few=number % 7)))
+    assert group("XNACK s group FAIL IDS 1 5000-1") == 1
+    return group
+
+
+def stream_parts(group: Group) -> dict[int, object]:
+    """Return the containers, names and IDs of the stream, by their addresses."""
+    found, waiting = {}, [group.machine._databases.first.table.get_object(b"s")]
+    while waiting:
+        each = waiting.pop()
+        is_small = each is None or (isinstance(each, int) and each < 1 << 64)
+        is_shared = isinstance(each, type) or each in (b"", [b"f", b""])
+        if not (is_small or is_shared or id(each) in found):
+            found[id(each)] = each
+            waiting += gc.get_referents(each)
+    return found
+
+
+def test_groups_and_producers_of_a_large_stream_move_and_nothing_is_stored_twice() -> None:
+    group = consumed_stream()
+    digest, before = group.digest(), stream_parts(group)
+    assert not any(group.machine.defragmenting())
+    after = stream_parts(group)
+    assert [after[address] for address in before.keys() & after.keys()] == []
+    assert len(after) < 1.02 * len(before)
+    assert group.digest() == digest
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_stream_that_is_consumed_while_it_moves_stays_equal(seed: int) -> None:
+    group, other, draw = consumed_stream(), consumed_stream(), Random(seed)
+    for _ in group.machine.defragmenting():
+        (template,) = draw.choices(CONSUMING, [40, 40, 40, 40, 40, 1, 1, 0.2, 0.2])
+        command = template.format(n=draw.randrange(400), few=draw.randrange(7))
+        assert group(command) == other(command)
+    assert image(group.machine) == image(other.machine)
+    assert group.machine.used_bytes == other.machine.used_bytes
+
+
+def test_short_streams_with_many_fields_take_little_more_than_their_estimate() -> None:
+    group, fields = Group(), " ".join(f"field{number} 1" for number in range(40))
+    tracemalloc.start()
+    try:
+        for key in range(300):
+            group(f"XADD {key} * {fields}")
+        assert tracemalloc.get_traced_memory()[0] < 1.2 * group.machine.used_bytes
+    finally:
+        tracemalloc.stop()
 
 
 def test_it_waits_for_a_snapshot_which_would_keep_the_old_copies() -> None:
