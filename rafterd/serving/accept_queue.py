@@ -33,10 +33,13 @@ _STORM_COUNT: Final = 256
 _STARTS_PER_SECOND: Final = 500
 _OLDEST_EVERY: Final = 4
 """One of so many paced starts goes to the oldest connection, which bounds its wait."""
+_PAUSE_SECONDS: Final = 0.002
+"""Between paced rounds. It counts as CPU time, for a shard that only waits for its leaders."""
 _PEEK_BYTES: Final = 2048
 _LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _GREETINGS: Final = commands_with(Trait.LOGS_IN) | {b"SELECT", b"READONLY"}
+_READINESS_CHECKS: Final = (b"PING", b"INFO")
 _CLIENT_GREETINGS: Final = (b"SETNAME", b"SETINFO")
 
 
@@ -98,19 +101,17 @@ class AcceptQueue:
                 self._start(waiting.popleft())
         self._is_scheduled = bool(waiting)
         if waiting:
-            self._loop.call_soon(self._start_some)
+            self._loop.call_later(_PAUSE_SECONDS if self._is_overloaded() else 0, self._start_some)
 
     def _start_paced(self) -> None:
         waiting = self._waiting
         count = int((thread_time() - self._cpu_seconds) * _STARTS_PER_SECOND)
         self._cpu_seconds += count / _STARTS_PER_SECOND
-        if not self._is_overloaded():
-            count += 1  # nothing else needs the time
-        for _ in range(_ACCEPTS_MAX if count else 0):
+        for _ in range(_ACCEPTS_MAX):
             if not (waiting and _has_left(waiting[0])):
                 break
             waiting.popleft().close()
-        for _ in range(min(count, len(waiting), STARTS_MAX)):
+        for _ in range(min(max(1, count), len(waiting), STARTS_MAX)):
             self._paced_count += 1
             self._start(waiting.pop() if self._paced_count % _OLDEST_EVERY else waiting.popleft())
 
@@ -146,6 +147,7 @@ def _only_greets(data: bytes) -> bool:
         return False
     return all(
         name.upper() in _GREETINGS
+        or name.upper() in _READINESS_CHECKS
         or (name.upper() == b"CLIENT" and b"".join(rest[:1]).upper() in _CLIENT_GREETINGS)
         for name, *rest in commands
     )

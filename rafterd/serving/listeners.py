@@ -117,7 +117,7 @@ class ClientListeners:
         return AcceptQueue(
             self._loop,
             connect,
-            lambda: clients.round_trips.is_overloaded(now_seconds()),
+            lambda: now_seconds() < clients.round_trips.overload_end_seconds,
             lambda: clients.connections_max - len(clients.connections),
         )
 

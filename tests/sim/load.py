@@ -11,8 +11,9 @@ from tests.sim.plans import CLIENT_PORT
 
 GAVE_UP = "gave up"
 # The loop lets the script's fiber look at the clock.
-SCRIPT = b"""redis.log(redis.LOG_WARNING, ARGV[1]) redis.call('EXISTS', unpack(KEYS))
-for i = 1, 8 do redis.call('STRLEN', KEYS[1]) end return redis.call('INCR', KEYS[1])"""
+SCRIPT = b"""redis.call('EXISTS', unpack(KEYS)) local parts = math.max(1, math.floor(ARGV[1] * 25))
+for part = 1, parts do redis.log(redis.LOG_WARNING, ARGV[1] / parts)
+for i = 1, 8 do redis.call('STRLEN', KEYS[1]) end end return redis.call('INCR', KEYS[1])"""
 
 
 def script(seconds, *keys):
@@ -48,7 +49,7 @@ class Application:
         self.world, self._name, self._timeout_seconds = cluster.world, name, timeout_seconds
         self._addresses = [(node.host, CLIENT_PORT) for node in cluster.nodes.values()]
         self._loop = cluster._make_loop(name)
-        self._tasks, self._free, self._opened = [], [], 0
+        self._tasks, self._free, self.opened = [], [], 0
         self.outcomes = Counter()
         self.longest_seconds = 0.0
 
@@ -101,9 +102,9 @@ class Application:
         connection.close()
 
     async def _open(self):
-        self._opened += 1
-        name = f"{self._name}-{self._opened}".encode()
-        connection = await Connection.open(self._addresses[self._opened % len(self._addresses)])
+        self.opened += 1
+        name = f"{self._name}-{self.opened}".encode()
+        connection = await Connection.open(self._addresses[self.opened % len(self._addresses)])
         connection.send([(b"CLIENT", b"SETNAME", name)])
         await connection.receive(60.0)
         return connection

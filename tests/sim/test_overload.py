@@ -40,6 +40,44 @@ def test_a_bulk_load_only_takes_its_time(layout, work):
 
 
 @LAYOUTS
+def test_a_bulk_load_waits_even_if_its_first_batches_outlast_the_timeout(layout, work):
+    slow = [script(0.1, b"done", b"a", b"b")] if work is ACROSS else [script(0.3)]
+    with scripted(**layout) as cluster:
+        loaders = Application(cluster, "loader")
+        for _ in range(3):
+            loaders.send(slow * 40)
+        assert loaders.finish() == {"ok": 120}
+        assert ask(cluster, 1, "GET done") == ["120"]
+
+
+def test_a_bulk_load_does_not_wait_beyond_the_timeout_for_one_long_script():
+    with scripted() as cluster:
+        owner, loaders = Application(cluster, "owner"), Application(cluster, "loader")
+        owner.send([script(4.8)])
+        let_pass(cluster, 0.1)
+        for _ in range(3):
+            loaders.send([script(0)] * 40)
+        let_pass(cluster, 4.4)
+        assert loaders.outcomes["BUSY"] >= 3
+        assert owner.finish() == {"ok": 1}
+        executed = 1 + loaders.finish().get("ok", 0)
+        assert ask(cluster, 1, "GET done") == [str(executed)]
+
+
+@pytest.mark.parametrize(
+    "stop",
+    [[(b"WATCH", b"w"), (b"UNWATCH",)], [(b"RPUSH", b"jobs", b"1"), (b"BLPOP", b"jobs", b"0")]],
+    ids=["WATCH", "BLPOP"],
+)
+def test_a_long_pipeline_that_stops_on_its_way_only_waits(stop):
+    with scripted(nodes=1) as cluster:
+        loaders = Application(cluster, "loader")
+        for _ in range(24):
+            loaders.send([*WORK * 12, *stop] * 3)
+        assert [*loaders.finish()] == ["ok"]
+
+
+@LAYOUTS
 def test_one_loader_delays_another_client_by_less_than_a_second(layout, work):
     with scripted(**layout) as cluster:
         loader, other = Application(cluster, "loader"), Application(cluster, "other")
@@ -59,6 +97,18 @@ def test_a_burst_is_served_at_capacity_and_ends(layout, work):
         pool.offer(work, CAPACITY / 2, 2)
         assert [*pool.offer(work, CAPACITY / 2, 2)] == ["ok"]
         assert {*pool.finish()} == {"ok", "BUSY", GAVE_UP}
+
+
+def test_a_pool_is_refused_on_arrival_so_it_needs_few_connections():
+    with scripted(nodes=1) as cluster:
+        pool = Application(cluster, "pool", 1.0)
+        pool.offer(WORK, 5 * CAPACITY, 5)
+        pool.finish()
+        opened = pool.opened
+        pool.offer(WORK, 1.5 * CAPACITY, 2)
+        assert {*pool.offer(WORK, 5 * CAPACITY, 3)} == {"ok", "BUSY"}
+        assert pool.opened - opened < 70
+        pool.finish()
 
 
 def test_an_impatient_application_gets_no_other_refused():

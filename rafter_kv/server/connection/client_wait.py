@@ -27,7 +27,7 @@ class ClientWait:
         self._application = 0  # found when needed, since each request may change it
 
     def note_input(self, now_seconds: float) -> None:
-        """Begin a wait."""
+        """Begin a wait. A time in the future stands for the present."""
         self._asked_seconds, self._is_in_vain, self._application = now_seconds, False, 0
 
     def note_progress(self) -> None:
@@ -39,7 +39,8 @@ class ClientWait:
         if self._closed_after_seconds >= 0:
             return
         self._closed_after_seconds = 0.0
-        if connection.unanswered_commands and _may_time_out(connection):
+        is_waiting = connection.unanswered_commands > 0 or connection.state.is_held
+        if is_waiting and _may_time_out(connection):
             now_seconds = self._now_seconds()
             self._closed_after_seconds = now_seconds - self._asked_seconds
             connection.front_end.clients.patience.note_close(
@@ -57,8 +58,9 @@ class ClientWait:
                 application, self._closed_after_seconds, answer_seconds
             )
         else:
+            asked_seconds = min(self._asked_seconds, self._now_seconds())
             self._is_in_vain = patience.will_give_up(
-                application, self._opened_seconds, self._asked_seconds, answer_seconds
+                application, self._opened_seconds, asked_seconds, answer_seconds
             )
         return self._is_in_vain
 

@@ -163,6 +163,7 @@ class CommandDispatcher:
             is_over = count == len(commands) or state.is_held or slot.is_last
             if state.is_held:
                 self.held = commands[count:]
+                connection.is_loading |= len(commands) > COMMANDS_FIRST
             replies.end_slot(slot, count, answered)
             if order is not None:
                 order.end_run(slot)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ProtocolError
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
+from rafter_kv.server.connection.early_refusal import hold_for_refusal
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.memory_meter import MemoryMeter
 from rafter_kv.server.connection.queueing import queue_commands
@@ -43,6 +44,7 @@ class RequestReader:
         "_parsed_bytes",
         "_parser",
         "_replies",
+        "_turns",
     )
 
     def __init__(
@@ -56,6 +58,7 @@ class RequestReader:
     ) -> None:
         self._clients = front_end.clients
         self._key_bytes_max = front_end.limits.key_bytes_max
+        self._turns = front_end.messages.turns
         self._parser = parser
         self._dispatcher = dispatcher
         self._replies = replies
@@ -93,7 +96,13 @@ class RequestReader:
             refuse_large_requests(commands, request_bytes, connection.front_end)
             if connection.queued is not None:
                 queue_commands(connection, commands, 0)
-            if connection.is_checked:
+            if (
+                self._turns.now_seconds < clients.round_trips.overload_end_seconds
+                and not parser.is_mid_request
+                and hold_for_refusal(connection, self._dispatcher, self._replies, flow, commands)
+            ):
+                self._dispatcher.held_bytes = request_bytes
+            elif connection.is_checked:
                 self._dispatcher.dispatch_checked(connection, commands, request_bytes)
             else:
                 self._dispatcher.dispatch(connection, commands, request_bytes)
@@ -157,6 +166,8 @@ class RequestReader:
             # Nothing is unparsed meanwhile, or the chunk would be kept again.
             data, flow.unparsed = flow.unparsed, bytearray()
             chunk = bytes(memoryview(data)[: _chunk_length(data)])
+            if len(chunk) < len(data) and chunk.endswith(b"\r\n"):  # more requests follow
+                connection.is_loading = True
             whole_bytes = self._parser.retained_bytes + len(chunk)
             flow.is_resuming = True
             self.receive(connection, chunk)

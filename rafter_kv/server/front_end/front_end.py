@@ -27,6 +27,7 @@ from rafter_kv.server.front_end.monitoring.greeting_info import GreetingInfo
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.patience import Patience
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
+from rafter_kv.server.front_end.refusal_pace import RefusalPace
 from rafter_kv.server.front_end.round_trips import RoundTrips
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
@@ -310,6 +311,7 @@ class ClientRegistry:
         "patience",
         "pause",
         "protocol_errors_total",
+        "refusals",
         "rejected_total",
         "request_bytes_total",
         "round_trips",
@@ -336,6 +338,7 @@ class ClientRegistry:
         self.statistics = ClientStatistics()
         self.memory = ClientMemory()
         self.patience = Patience()
+        self.refusals = RefusalPace()
         self.round_trips = round_trips or RoundTrips()
         self.greeting_info = {False: GreetingInfo(), True: GreetingInfo()}
         """By `answers_for_shard`."""

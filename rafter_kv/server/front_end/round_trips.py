@@ -1,6 +1,9 @@
 """How long a shard's batches take. Windows allow for that time, since they cannot shorten it."""
 
+from collections.abc import Callable
 from typing import Final, final
+
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
 
 _PERIOD_SECONDS: Final = 0.5
 
@@ -9,18 +12,20 @@ _PERIOD_SECONDS: Final = 0.5
 class RoundTrips:
     """The router notes each answered batch, and the connections read `seconds`."""
 
-    __slots__ = ("_end_seconds", "_period_max", "queued_seconds", "seconds")
+    __slots__ = ("_end_seconds", "_period_max", "is_in_vain", "overload_end_seconds", "seconds")
 
     def __init__(self) -> None:
         self.seconds = 0.0
         """The longest round trip of the last two periods in which there were any."""
-        self.queued_seconds = float("-inf")
-        """When commands were last seen to queue for a saturated leader."""
+        self.overload_end_seconds = float("-inf")
+        """The shard counts as overloaded until then."""
+        self.is_in_vain: Callable[[int, CommandSource], bool] = lambda _group, _source: False
+        """Set by the router: whether a group would answer a new request too late for its client."""
         self._period_max = self._end_seconds = 0.0
 
-    def is_overloaded(self, now_seconds: float) -> bool:
-        """Return whether commands have just queued for a saturated leader."""
-        return now_seconds < self.queued_seconds + _PERIOD_SECONDS
+    def note_overload(self, now_seconds: float) -> None:
+        """Record that commands queue for a saturated leader."""
+        self.overload_end_seconds = now_seconds + _PERIOD_SECONDS
 
     def note(self, seconds: float, now_seconds: float) -> None:
         """Take a round trip that has just ended."""

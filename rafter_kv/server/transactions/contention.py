@@ -248,7 +248,7 @@ class ContentionQueue:
             self._pace.note_commit(took_ms / 1000, len(members) if round_.is_interactive else 0)
         elif outcome.status is Status.CONFLICT:
             for member in members:
-                self._pace.renew(member.transaction)
+                self._pace.renew(member.transaction, round_.is_interactive)
         linger_ms = min(took_ms // 4, LINGER_MS_MAX)
         is_crowded = bool(members) and round_.expected > 2 and not members[0].watched
         if linger_ms > 0 and is_crowded and self._call_later is not None:
@@ -294,7 +294,7 @@ class ContentionQueue:
 
     def _refuses(self, member: Member, commit_seconds: float) -> bool:
         """End a member that has waited for too long; return whether it has."""
-        refusal = self._pace.refusal(member.transaction, commit_seconds)
+        refusal = self._pace.refusal(member.transaction, member.division is None, commit_seconds)
         if refusal is not None:
             member.transaction.finish(refusal)
         return refusal is not None

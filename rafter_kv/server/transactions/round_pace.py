@@ -17,6 +17,7 @@ _WORK_SECONDS: Final = 0.15
 """How much longer than two of the quickest a commit may take, while clients give up."""
 _REFUSING_SECONDS: Final = 2.0
 _RENEWALS_MAX: Final = 16
+_BLIND_RENEWALS_MAX: Final = 3
 
 
 @final
@@ -42,20 +43,29 @@ class RoundPace:
         elif interactive_count >= self.members_max:
             self.members_max = min(self.members_max * 9 // 8 + 1, INTERACTIVE_MEMBERS_MAX)
 
-    def refusal(self, transaction: Transaction, commit_seconds: float) -> RequestOutcome | None:
+    def refusal(
+        self, transaction: Transaction, is_interactive: bool, commit_seconds: float
+    ) -> RequestOutcome | None:
         """Return why a transaction that has waited must not start, if a commit takes so long."""
         deadlines = self._deadlines
         now_seconds = deadlines.now_seconds()
         if self._is_moving() and transaction.source.gives_up_before(now_seconds + commit_seconds):
             self._refused_seconds = now_seconds
             return OVERLOADED
-        self.renew(transaction)
+        self.renew(transaction, is_interactive)
         return EXPIRED if deadlines.is_expired(transaction) else None
 
-    def renew(self, transaction: Transaction) -> None:
-        """Give part of a long pipeline a new deadline, if it has waited while others committed."""
-        may_renew = transaction.source.is_loading and transaction.renewals < _RENEWALS_MAX
-        if may_renew and self._is_moving() and self._deadlines.has_waited(transaction):
+    def renew(self, transaction: Transaction, is_interactive: bool) -> None:
+        """Give part of a long pipeline a new deadline, if it has waited while others committed.
+
+        A shard does not see the commits of others, so scripts get a few renewals in any case.
+        """
+        if self._is_moving():
+            renewals_max = _RENEWALS_MAX
+        else:
+            renewals_max = _BLIND_RENEWALS_MAX if is_interactive else 0
+        may_renew = transaction.source.is_loading and transaction.renewals < renewals_max
+        if may_renew and self._deadlines.has_waited(transaction):
             transaction.renewals += 1
             self._deadlines.start(transaction)
 

@@ -7,7 +7,7 @@ timestamp, which its entry gets. No later attempt replaces it, and it is never g
 Without writes, the leader proposes empty entries for expired keys, feeds and delayed reads.
 """
 
-from typing import Any
+from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
@@ -28,6 +28,8 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import GroupService, ProposedEntry
 from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWriter, Request
+
+_NAMED_COUNTS: Final = 64
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -53,6 +55,8 @@ class KvQueue(GroupService):
         self.entries = EntryRules(replica, machine, self.locked_keys)
         self._reads = LeaderReads(machine)
         self._may_expire_more = False
+        self._named = (0, 0)  # the ticket and position in the last keepalive
+        self._named_count = self._named_ms = 0
 
     @property
     def has_leases(self) -> bool:
@@ -167,7 +171,8 @@ class KvQueue(GroupService):
     def report_queue(self, running: Request | None) -> None:
         """Send keepalives behind long work, and give back the writes that it is making late.
 
-        Their routers then know before the deadline that nothing was executed.
+        Their routers then know before the deadline that nothing was executed. A write that cannot
+        be given back is late only behind a single long command: its router may go on waiting.
         """
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
         late_ms = self._clock.elapsed_ms() + self.timeout_ms // LATE_SHARE
@@ -176,6 +181,10 @@ class KvQueue(GroupService):
         for request in [*self._reads.barrier.waiting, *self._queue]:
             is_free = not (request.timestamp_ms or request.batch.session in sessions)
             has_chunks = self._chunks is not None and self._chunks.asked is request.batch
+            if not is_free and 0 < self._named_ms <= request.start_by_ms:
+                request.start_by_ms = max(
+                    request.start_by_ms, self._named_ms + self.timeout_ms // 2
+                )
             if request is running or has_chunks:
                 self.keep_alive(request)
             elif has_level and is_free and self._is_late_at(request, late_ms):
@@ -334,10 +343,18 @@ class KvQueue(GroupService):
 
     # Replies ------------------------------------------------------------------------------------
 
+    def note_running(self, request: Request, position: int) -> None:
+        """Record the command that the next keepalives name."""
+        request.running = position
+        if self._named != (request.ticket, position):
+            if self._named != (0, 0):
+                self._named_count = (self._named_count + 1) % _NAMED_COUNTS
+            self._named, self._named_ms = (request.ticket, position), self._clock.elapsed_ms()
+
     def report_waiting(self, request: Request) -> None:
-        """See `GroupService`. Newer routers can tell this from progress."""
+        """See `GroupService`. It names a position past the end, which changes with the command."""
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
-        start = len(request.batch.commands) if has_level else 0
+        start = len(request.batch.commands) + self._named_count if has_level else 0
         self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
 
     def _report_progress(self, requests: list[Request], start: int) -> None:
@@ -345,9 +362,10 @@ class KvQueue(GroupService):
         if not machine.is_mid_entry:
             super()._report_progress(requests, start)
             return
+        if 0 <= machine.running_batch < len(requests):
+            self.note_running(requests[machine.running_batch], machine.running_command)
         for at, request in enumerate(requests):
             if at == machine.running_batch:
-                request.running = machine.running_command
                 self.keep_alive(request)
             else:
                 self.report_waiting(request)

@@ -317,7 +317,7 @@ class ScriptService(ScriptHooks):
             service.locked_keys.long_script_ms = service.now_ms()
         if self._evaluating is not None:
             request, evaluator = self._evaluating
-            request.running = evaluator.position
+            service.note_running(request, evaluator.position)
             service.report_queue(request)
         for request in self._executing.values():
             service.keep_alive(request)

@@ -16,6 +16,7 @@ from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
 from rafter_kv.server.front_end.patience import OVERLOADED
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace
+from rafterd.kv_service.router.bystanders import Owners
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import LATE_SHARE
@@ -25,6 +26,7 @@ _BACKLOG_SHARE: Final = 0.5
 _GRACE_SHARE: Final = 0.25
 _GRACE_BATCHES: Final = 4
 _STANDING_SECONDS: Final = 0.1
+_FLIGHTS_MIN: Final = 0.75
 _SWEPT_PER_SECOND: Final = 250_000
 """A longer queue is swept less often, so that the sweeps take a small part of the time."""
 _PASSING_COMMANDS_MAX: Final = 1024
@@ -63,6 +65,15 @@ def awaits_recall(route: Route, now_seconds: float) -> bool:
     )
 
 
+def expected_seconds(route: Route) -> float:
+    """Estimate the wait of a new command in a backlog; 0 if the next batch is likely to take it."""
+    slots = route.queue.slots
+    flights = len(slots) / route.flight_count
+    if flights < _FLIGHTS_MIN or _is_loader(slots[0]):
+        return 0.0
+    return _STANDING_SECONDS + (1 + flights) * route.batch_seconds
+
+
 def is_standing(route: Route) -> bool:
     """Return whether the queue of a route with a backlog is more than a short peak."""
     return route.queue.waited_seconds >= min(_STANDING_SECONDS, route.timeout.seconds / 2)
@@ -94,15 +105,53 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
 
 
 def carry_over(route: Route, now_seconds: float) -> None:
-    """Renew the deadlines that loaders have used up in a backlog which has just ended.
+    """Renew the deadlines that loaders have used up while their leader made progress.
 
-    Its leader may be stalled or lost, and they wait for that about as long as a new command would.
+    It may be stalled or lost by now, and they wait for that about as long as a new command would.
     """
-    queue, end_seconds = route.queue, route.backlog_seconds + route.timeout.seconds
+    queue, end_seconds = route.queue, route.progress_seconds + route.timeout.seconds
     if now_seconds < end_seconds:
         worn_count = queue.count_due(end_seconds - _GRACE_SHARE * route.timeout.seconds)
         if False in _are_others(queue.slots[:worn_count]):
             queue.postpone_others(_are_others(queue.slots))
+
+
+def note_progress(route: Route, owners: Owners, now_seconds: float) -> None:
+    """Give the loaders in flight the whole timeout again: their leader has ended a command."""
+    route.progress_seconds = now_seconds
+    slots = {slot for each in route.outstanding for slot in each.slots}
+    loaders = [slot.source for slot in slots if _is_loader(slot)]
+    if loaders:
+        owners.add_waiting(loaders, route, now_seconds)
+        for each in route.outstanding:
+            each.prolong(now_seconds)
+
+
+def requeue_late(
+    late: OutboundBatch, tickets: dict[int, OutboundBatch], now_seconds: float
+) -> bool:
+    """Queue the batches of a route again, if the leader has handed back one with loaders.
+
+    None of them was executed, since they follow a gap in their session. Returns whether it did.
+    """
+    route = late.route
+    batches = route.outstanding
+    is_moving = now_seconds < route.progress_seconds + _BACKLOG_SHARE * route.timeout.seconds
+    if not is_moving or late.unresolved or late is not batches[0]:
+        return False
+    if any(each.poisoned or each.is_local for each in batches):
+        return False
+    if not any(False in _are_others(each.slots) for each in batches):
+        return False
+    while batches:
+        outbound = batches.pop()
+        del tickets[outbound.ticket]
+        queue = outbound.as_queue()
+        queue.set_deadline(outbound.due_seconds)
+        route.queue.put_first(queue, are_recalled=True)
+    route.queue.fail_chosen(_are_others(late.slots), NOT_STARTED)
+    route.queue.postpone_others(_are_others(route.queue.slots))
+    return True
 
 
 def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> None:

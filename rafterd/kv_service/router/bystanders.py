@@ -48,6 +48,11 @@ class Owners:
         self._named[owner] = route, now_seconds
         route.named_seconds = now_seconds
 
+    def add_waiting(self, owners: list[object], route: Route, now_seconds: float) -> None:
+        """Let connections wait like owners, while others are named for up to the timeout."""
+        for owner in owners:
+            self._named[owner] = route, now_seconds + (1 - _GRACE_SHARE) * self._timeout_seconds
+
     def has(self, owner: object) -> bool:
         """Return whether a connection or a lane may wait beyond its deadline."""
         return owner in self._named

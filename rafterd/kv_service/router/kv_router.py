@@ -51,9 +51,12 @@ from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.kv_service.router.backlog import (
     awaits_recall,
     carry_over,
+    expected_seconds,
     grant_time,
     has_backlog,
     is_standing,
+    note_progress,
+    requeue_late,
     sweep,
 )
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace, note_work
@@ -99,6 +102,7 @@ class KvRouter(Router):
         self._owners = Owners(self._timeout.seconds)
         self._pace = BatchPace()
         self.round_trips = RoundTrips()
+        self.round_trips.is_in_vain = self._is_in_vain
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -142,10 +146,23 @@ class KvRouter(Router):
         loaded = [route for route in self._busy if has_backlog(route, now_seconds)]
         return max([0.0] + [route.queue.waited_seconds for route in loaded])
 
+    def _is_in_vain(self, group: int, source: CommandSource) -> bool:
+        route, now_seconds = self._routes.get(group), self._now_seconds()
+        if route is None or not has_backlog(route, now_seconds):
+            return False
+        seconds = expected_seconds(route)
+        if not (seconds and source.gives_up_before(now_seconds + seconds)):
+            return False
+        if route.outstanding:
+            route.outstanding[-1].is_full = True
+        self._pace.refused_seconds = now_seconds
+        self.round_trips.note_overload(now_seconds)
+        return True
+
     def _end_waits(self, route: Route, due_seconds: float) -> None:
         if has_backlog(route, due_seconds):
             if is_standing(route):
-                self.round_trips.queued_seconds = due_seconds
+                self.round_trips.note_overload(due_seconds)
                 sweep(route, self._pace, due_seconds)
             return
         carry_over(route, due_seconds)
@@ -379,9 +396,13 @@ class KvRouter(Router):
         seconds = now_seconds - outbound.formed_seconds
         if route.main is not None and outbound.is_full:
             route.backlog_seconds = route.main.backlog_seconds = now_seconds
+            route.progress_seconds = route.main.progress_seconds = now_seconds
+            route.flight_count = len(outbound.slots) * outbound.batches_in_flight
             route.batch_seconds = max(seconds, (seconds + 3 * route.batch_seconds) / 4)
             # Larger windows would only lengthen the queue.
             seconds = min(seconds, route.idle_seconds + WORK_SECONDS)
+        if outbound.reported_seconds:
+            route.progress_seconds = now_seconds
         if outbound.named is not None and (outbound.is_unit or route.main is None):
             # Only smaller windows can shorten the work.
             seconds = max(0.0, seconds - outbound.work_seconds)
@@ -442,6 +463,10 @@ class KvRouter(Router):
         route.busy_seconds = outbound.sent_seconds = now_seconds
         at = reply.start + max(0, len(reply.results) - 1)
         note_work(outbound, reply, at, now_seconds)
+        if route.main is not None and not reply.results:
+            if outbound.reported_at not in (-1, at):
+                note_progress(route, self._owners, now_seconds)
+            outbound.reported_at = at
         # A batch may have spent its time behind locks, or behind a backlog of the same leader.
         if route.detour or has_backlog(self._routes[route.group], outbound.formed_seconds):
             grant_time(outbound, now_seconds)
@@ -505,6 +530,16 @@ class KvRouter(Router):
                     slot.connection.slot_advanced(slot)
         if self.is_draining:
             self.scheduler.schedule()
+
+    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
+        route = outbound.route
+        is_late = status is ReplyStatus.LATE and route.main is not None
+        if is_late and requeue_late(outbound, self._tickets, self._now_seconds()):
+            self._start_session(route)
+            if not route.is_dirty:
+                self._mark(route)
+        else:
+            super()._replace_session(outbound, status)
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
         if error == UNKNOWN_OUTCOME:

@@ -60,6 +60,7 @@ class OutboundBatch:
         "poisoned_after",
         "positions",
         "recalled_attempt",
+        "reported_at",
         "reported_seconds",
         "results",
         "route",
@@ -141,6 +142,7 @@ class OutboundBatch:
         """How many were in flight on its route when it was formed."""
         self.work_seconds = self.reported_seconds = 0.0
         """For how long the leader has reported work, and when it last did."""
+        self.reported_at = -1  # the position in its last keepalive
         self.named: list[int] | None = None
         """A sample of the commands that the leader has reported to work on."""
 
@@ -232,6 +234,7 @@ class Route:
         "done_session",
         "doubt_seconds",
         "epoch",
+        "flight_count",
         "forward_until_seconds",
         "group",
         "idle_seconds",
@@ -248,6 +251,7 @@ class Route:
         "next_member",
         "others",
         "outstanding",
+        "progress_seconds",
         "queue",
         "sequence",
         "session",
@@ -311,6 +315,10 @@ class Route:
         """When its backlog may be swept again."""
         self.batch_seconds = 0.0
         """The time of recent full batches. It rises at once, and falls slowly."""
+        self.flight_count = 1
+        """About how many commands were in flight with the last of them."""
+        self.progress_seconds = float("-inf")
+        """When a busy leader was last seen to go on to another command."""
         self.idle_seconds = float("inf")
         """The time of a round trip without the leader's work."""
         self.doubt_seconds = 0.0

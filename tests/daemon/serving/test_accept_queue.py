@@ -51,6 +51,6 @@ def test_all_are_served_and_the_newest_do_not_wait_for_the_rest():
 
 
 def test_a_client_that_has_left_costs_nothing_unless_it_sent_a_command():
-    greeting, write = b"HELLO 3\r\nclient setname web\r\n", b"SELECT 1\r\nINCR sent\r\n"
+    greeting, write = b"HELLO 3\r\nclient setname web\r\nINFO\r\n", b"SELECT 1\r\nINCR sent\r\n"
     order = served([greeting, b"\x16\x03\x01", write], WAITING)
     assert [data for data in order if data not in WAITING] == [write]
