@@ -178,8 +178,8 @@ def summary(cells: list[Cell]) -> str:
     few = sum(cell.is_too_slow for cell in cells)
     note = (
         f"The median ratio is {', and '.join(medians)}. Of {len(cells):,} cells, {above} are above "
-        f"{RATIO_MAX}, and {few} of those touch only a few members. The table has the worst for "
-        f"each command. {machine()}."
+        f"{RATIO_MAX}, and {few} of those touch only a few members, and so fail the bound. "
+        f"The table has the worst for each command. {machine()}."
     )
     return markdown(COLUMNS, map(_row, worst.values()), note)
 
