@@ -7,6 +7,7 @@ from pathlib import Path
 
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.types.registry import TYPES
+from rafter_kv.server.commands.command import categories_of
 from rafter_kv.server.commands.table import COMMANDS
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "commands.md"
@@ -85,7 +86,7 @@ def _sections() -> Iterator[str]:
     if unknown := {spec.group for spec in specs} - TITLES.keys():
         raise ValueError(f"groups without a title: {unknown}")
     for group, title in TITLES.items():
-        yield f"\n## {title}\n\n| Command | Description |\n|---|---|\n"
+        yield f"\n## {title}\n\n| Command | Description | ACL categories |\n|---|---|---|\n"
         for spec in sorted(specs, key=lambda spec: spec.name):
             if spec.group == group:
                 yield _line(spec)
@@ -109,7 +110,7 @@ def _with_paths(text: str) -> str:
 def _line(spec: CommandSpec) -> str:
     name = spec.name.decode().replace("|", " ")
     differs = f" *{_with_paths(spec.differs)}*" if spec.differs else ""
-    return f"| `{name}` | {spec.summary}{differs} |\n"
+    return f"| `{name}` | {spec.summary}{differs} | {', '.join(categories_of(spec))} |\n"
 
 
 if __name__ == "__main__":
