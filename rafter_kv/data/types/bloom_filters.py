@@ -15,6 +15,9 @@ from rafter_kv.data.rdb.values import BloomData
 from rafter_kv.data.types.data_type import CHUNK_BYTES, Command, DataType
 from rafter_kv.data.values.bloom_filter import BLOOM_KIND, BloomFilter
 
+_LOADED_BYTES: Final = 16 << 10
+"""Of one BF.LOADCHUNK. Chunks without a set bit are not sent."""
+
 
 def _whole(value: BloomFilter) -> BloomData:
     return BloomData(value.shape.header(), 0, value.bits.read(0, value.shape.size_bytes))
@@ -33,8 +36,8 @@ def _rebuild(key: bytes, parts: Iterator[BloomData]) -> Iterator[Command]:
         if not part.offset:
             yield [b"BF.LOADCHUNK", key, 1, part.header]
         for _, first, last in spans_of(part):
-            for begin in range(first, last, CHUNK_BYTES):
-                end = min(begin + CHUNK_BYTES, last)
+            for begin in range(first, last, _LOADED_BYTES):
+                end = min(begin + _LOADED_BYTES, last)
                 chunk = part.bits[begin - part.offset : end - part.offset]
                 if chunk != bytes(len(chunk)):
                     yield [b"BF.LOADCHUNK", key, 1 + end, chunk]
