@@ -14,6 +14,8 @@ differ by a quarter, mostly in how commands fall into batches. So here:
 A gain is the CPU time of the first version's shards divided by that of another's. It is the median
 of the turns of one start, and of these the mean with its standard error: a process is a little
 faster or slower by where its memory lies. Name one directory twice to see the resolution.
+
+The loads of `bystanders` measure errors and latency instead: once, and one version at a time.
 """
 
 from __future__ import annotations
@@ -21,7 +23,10 @@ from __future__ import annotations
 import argparse
 import os
 import random
+import shutil
 import statistics
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -30,8 +35,10 @@ from pathlib import Path
 from bench.compare.rafter_members import ONE_LEADER
 from bench.figures import Figure, show
 from bench.transactions import cpu_time
+from bench.versions.bystanders import TROUBLES, observe
 from bench.versions.loads import LOADS, Load, fill
 from tests.cluster.kit import Cluster
+from tests.programs.environment import MODULES
 
 CONFIG = {
     # By default each shard chooses how it syncs, and two versions might choose differently.
@@ -54,20 +61,19 @@ def main() -> None:
     )
     add = parser.add_argument
     add("versions", nargs="+", type=Path, metavar="DIRECTORY")
-    add("--loads", nargs="+", choices=LOADS, default=[*LOADS])
+    add("--loads", nargs="+", choices=[*LOADS, *TROUBLES], default=[*LOADS, *TROUBLES])
     add("--nodes", type=int, choices=(1, 3), default=3)
     add("--starts", type=int, default=4)
     add("--turns", type=int, default=15)
     add("--gain-min", type=float, default=0.0, help="exit with 1 if a gain is lower")
     add("--json", action="store_true")
     options = parser.parse_args()
-    for version in options.versions:
-        if not (version / "rafterd").is_dir():
-            parser.error(f"{version} has no package rafterd")
+    if problem := setup_problem(options.versions, options.loads):
+        parser.error(problem)
     if options.starts < 1 or options.turns < 1:
         parser.error("--starts and --turns must be positive")
-    starts: dict[str, list[Turns]] = {name: [] for name in options.loads}
-    for start in range(options.starts):
+    starts: dict[str, list[Turns]] = {name: [] for name in options.loads if name in LOADS}
+    for start in range(options.starts if starts else 0):
         step = -1 if start % 2 else 1  # the version that starts first is slightly slower
         with ExitStack() as stack:
             clusters = [
@@ -78,8 +84,32 @@ def main() -> None:
                 for name, found in starts.items():
                     found.append(measure(clusters, LOADS[name], options.turns))
     rows = [row for name, found in starts.items() for row in figures(name, found)]
+    for name in filter(TROUBLES.__contains__, options.loads):
+        for number, version in enumerate(options.versions, 1):
+            with TROUBLES[name](version.resolve()) as node:
+                rows += observe(f"{name}, version {number}", node)
     show(rows, as_json=options.json)
     require_gain(rows, options.gain_min)
+
+
+def setup_problem(versions: Sequence[Path], loads: Sequence[str], modules: Path = MODULES) -> str:
+    """Return why a comparison would fail or mislead, or an empty string."""
+    for version in versions:
+        if not (version / "rafterd").is_dir():
+            return f"{version} has no package rafterd"
+    if "bullmq" in loads and not (shutil.which("node") and (modules / "bullmq").exists()):
+        return "BullMQ or Node.js is not installed: run `make programs`, or choose other --loads"
+    compiled = [str(version) for version in versions if _runs_compiled(version)]
+    if 0 < len(compiled) < len(versions):
+        return f"only {', '.join(compiled)} would run compiled: compile all versions, or none"
+    return ""
+
+
+def _runs_compiled(packages: Path) -> bool:
+    program = "from rafter_kv.compilation import is_compiled; print(int(is_compiled()))"
+    environment = {**os.environ, "PYTHONPATH": str(packages.resolve())}
+    command = [sys.executable, "-c", program]
+    return bool(int(subprocess.check_output(command, cwd=packages, env=environment)))
 
 
 def require_gain(rows: Sequence[Figure], gain_min: float) -> None:

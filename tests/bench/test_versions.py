@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.versions import __main__ as versions
+from bench.versions.bystanders import TROUBLES, observe
 from bench.versions.loads import LOADS
 from tests.support.raw_client import RawClient
 
@@ -36,3 +37,30 @@ def test_every_load_is_measured_and_a_wrong_reply_is_noticed():
             client.command(b"FLUSHALL")
         with pytest.raises(ValueError, match=r"but received b'\$-1"):
             versions.measure([cluster], LOADS["get-1"], 1)
+
+
+def test_a_missing_bullmq_is_reported_only_if_it_is_needed(tmp_path):
+    assert "make programs" in versions.setup_problem([], ["bullmq"], tmp_path)
+    assert not versions.setup_problem([], ["get-1"], tmp_path)
+
+
+@pytest.mark.slow
+def test_a_compiled_version_is_not_compared_with_an_interpreted_one(tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    for version in (old, new):
+        for package in ("rafterd", "rafter_kv"):
+            (version / package).mkdir(parents=True)
+            (version / package / "__init__.py").touch()
+        (version / "rafter_kv/compilation.py").write_text(f"is_compiled = lambda: {version == new}")
+        assert not versions.setup_problem([version, version], [])
+    assert f"only {new} would run compiled" in versions.setup_problem([old, new], [])
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("name", TROUBLES)
+def test_a_bystander_gets_no_errors(name):
+    with TROUBLES[name](Path(__file__).parents[2]) as node:
+        errors, _latency = observe(name, node)
+    assert errors.value == 0
