@@ -32,6 +32,7 @@ from rafterd.multiraft.placement import SYSTEM_GROUP, generation_of, node_of, sh
 from rafterd.multiraft.shared import TERM_BITS, TERM_MASK, SharedState
 from rafterd.serving.port_watch import ClosedPort
 from rafterd.serving.usable_replicas import Verdict, judge_group
+from rafterd.split_policy.meter import is_cache
 
 _Rows = dict[int, dict[str, int]]
 
@@ -62,8 +63,6 @@ _ROW_FIELDS = (
 )  # fmt: skip
 _SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed", "lag_seconds")
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
-_CACHE_TTL_SHARE = 0.99
-"""Under a volatile policy, a node is a cache if more than this share of its keys have a TTL."""
 _SPACE_AT = 14
 """Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
 _SATURATION_FIELDS = ("busy_percent", "queue_ms", "saturated")
@@ -131,7 +130,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.MEMORY_LIMIT_BYTES),
             shared.get(shard, Counter.DISK_FREE_BYTES),
             shared.get(shard, Counter.EVICTS),
-            int(shard == 0 and _is_cache(shared)),
+            int(shard == 0 and is_cache(shared)),
             shared.get(shard, Counter.BUSY_PERCENT),
             shared.get(shard, Counter.QUEUE_MS),
             shared.get(shard, Counter.IS_SATURATED),
@@ -183,14 +182,6 @@ def usage_of(reports: Mapping[int, list[Any]]) -> Generator[int, None, Usage]:
         sizes[group] = max(row.get("data_bytes", 0) for row in counted)
         yield STEPS_OF_ROW
     return Usage({node: _space(report) for node, report in reports.items()}, sizes, holders)
-
-
-def _is_cache(shared: SharedState) -> bool:
-    if not shared.get(0, Counter.EVICTS):
-        return False
-    keys = sum(shared.of_groups(GroupCounter.KEYS))
-    do_keys_expire = sum(shared.of_groups(GroupCounter.EXPIRES)) > _CACHE_TTL_SHARE * keys
-    return do_keys_expire or bool(shared.get(0, Counter.EVICTS_ANY_KEY))
 
 
 def _space(report: list[Any] | None) -> Space:

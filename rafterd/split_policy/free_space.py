@@ -16,6 +16,8 @@ MEMORY_FACTOR: Final = 2
 """Free memory per moved byte: the copy, and a reserve for buffers, writes and estimation errors."""
 BUFFER_BYTES: Final = 24 << 20
 """The memory that a busy shard needs for buffers and snapshots."""
+CACHE_STEP: Final = 0.04
+"""The share of its limit that a full cache takes in one step. Eviction keeps 5% free."""
 DISK_FACTOR: Final = 3
 """Free disk space per moved byte: the target's log and two snapshots."""
 STEPS_MAX: Final = 128
@@ -42,6 +44,19 @@ class FreeSpace(NamedTuple):
             None if memory is None else memory - added_bytes,
             None if disk is None else disk - added_bytes * DISK_FACTOR,
         )
+
+
+def below_limit_bytes(limit_bytes: int, used_bytes: int, shards: int, is_cache: bool) -> int:
+    """Return a node's memory for migrations. Buffers may take up to 3/4 of what is free.
+
+    A cache is always nearly full, but needs no reserve for writes: it evicts as the copy arrives.
+    """
+    free_bytes = limit_bytes - used_bytes
+    buffer_bytes = min(BUFFER_BYTES * shards, limit_bytes // 4)
+    spare_bytes = max(free_bytes - buffer_bytes, free_bytes // 4)
+    if is_cache and free_bytes > 0:
+        return max(spare_bytes, int(MEMORY_FACTOR * CACHE_STEP * limit_bytes))
+    return spare_bytes
 
 
 class _Limit(NamedTuple):

@@ -18,13 +18,13 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 from rafterd.config.schema import Config
-from rafterd.counters import Counter
+from rafterd.counters import Counter, GroupCounter
 from rafterd.mailboxes import Load
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.shared import SharedState
-from rafterd.split_policy.free_space import BUFFER_BYTES
+from rafterd.split_policy.free_space import below_limit_bytes
 from rafterd.split_policy.reports import (
     LARGE_SLOTS_MAX,
     TIMES_MAX,
@@ -36,6 +36,8 @@ from rafterd.split_policy.reports import (
     thinned,
 )
 
+_CACHE_TTL_SHARE: Final = 0.99
+"""Under a volatile policy, a node is a cache if more than this share of its keys have a TTL."""
 SEARCHES_MAX: Final = 2
 """Groups that are searched for large slots per report."""
 SPREAD_SHARDS_MIN: Final = 6
@@ -148,10 +150,8 @@ class Meter:
         return sorted(times, key=lambda each: -each[1])[:TIMES_MAX]
 
     def _below_limit(self, limit_bytes: int) -> int:
-        """Return the memory for moved keys. Buffers may take up to 3/4 of what is free."""
-        free_bytes = limit_bytes - self.shared.total(Counter.MEMORY_USED_BYTES)
-        buffer_bytes = min(BUFFER_BYTES * self.shared.shards, limit_bytes // 4)
-        return max(free_bytes - buffer_bytes, free_bytes // 4)
+        used_bytes = self.shared.total(Counter.MEMORY_USED_BYTES)
+        return below_limit_bytes(limit_bytes, used_bytes, self.shared.shards, is_cache(self.shared))
 
     def _large_slots(self, led: Mapping[int, KeyValueMachine]) -> list[tuple[int, int]]:
         """Search the groups whose size has changed most, and return the largest known slots."""
@@ -218,3 +218,12 @@ def large_slots(databases: Databases) -> dict[int, int]:
     return {
         slot: min(size, total_bytes) for slot, size in sorted(found.items()) if size >= least_bytes
     }
+
+
+def is_cache(shared: SharedState) -> bool:
+    """Return whether this node may evict nearly all its keys."""
+    if not shared.get(0, Counter.EVICTS):
+        return False
+    keys = sum(shared.of_groups(GroupCounter.KEYS))
+    do_keys_expire = sum(shared.of_groups(GroupCounter.EXPIRES)) > _CACHE_TTL_SHARE * keys
+    return do_keys_expire or bool(shared.get(0, Counter.EVICTS_ANY_KEY))

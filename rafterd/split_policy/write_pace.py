@@ -16,7 +16,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.replica_placement.room import GAP, Room
+from rafter_kv.replica_placement.room import GAP, SHORT, Room
 from rafter_kv.server.front_end.client_pause import ClientPause
 from rafterd.multiraft.admin import AdminMessage, Handlers
 
@@ -29,6 +29,8 @@ LEASE_SECONDS: Final = 8.0
 RESERVE_SECONDS_MIN: Final = 20.0
 RESERVE_SECONDS_MAX: Final = 600.0
 """Free memory must last for the minimum plus the age of the migration, up to this maximum."""
+NOTICE_SECONDS: Final = 4.0
+"""How long it must last before a migration, so that a node is found short before it is full."""
 _SAMPLE_SECONDS_MIN: Final = 0.4
 _EASING: Final = 0.7
 """Pauses shrink slowly, since a sample that falls within one shows no growth."""
@@ -72,8 +74,9 @@ class PaceControl:
         elif self._is_active or not is_active:
             return
         self._is_active, pause_ms = is_active, 0
-        if is_active:
-            reserve_seconds = RESERVE_SECONDS_MIN + sample.seconds - self._began_seconds
+        if is_active or _has_emptier_node(room):
+            age_seconds = sample.seconds - self._began_seconds
+            reserve_seconds = RESERVE_SECONDS_MIN + age_seconds if is_active else NOTICE_SECONDS
             left_seconds = _seconds_until_full(self._earlier, self._last)
             excess = min(reserve_seconds, RESERVE_SECONDS_MAX) / left_seconds
             open_ms = 1000 * OPEN_SECONDS
@@ -84,6 +87,11 @@ class PaceControl:
         if pause_ms or self._pause_ms:
             self._broadcast(PaceWrites(pause_ms))
         self._pause_ms = pause_ms
+
+
+def _has_emptier_node(room: Room) -> bool:
+    fills = [*map(room.fill, room.spaces)]
+    return bool(fills) and min(fills) < min(SHORT, max(fills) - GAP)
 
 
 def _seconds_until_full(before: _Sample, after: _Sample) -> float:

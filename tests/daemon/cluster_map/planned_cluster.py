@@ -31,6 +31,7 @@ from rafterd.cluster_map.sharding_changes import table_of
 from rafterd.config.schema import ShardingSection
 from rafterd.multiraft.placement import node_of, shard_of_group
 from rafterd.split_policy.advisor import Advisor
+from rafterd.split_policy.free_space import below_limit_bytes
 from rafterd.split_policy.moves import slot_counts
 from rafterd.split_policy.reports import Figures, History, Report, Use
 from tests.daemon.cluster_map.kit import after
@@ -240,7 +241,9 @@ class PlannedCluster:
         spaces, sizes, holders = self._usage()
         shards = {node: self.machines[node].shards for node in self.up}
         reports = {
-            (node, shard): Report(below_maxmemory_bytes=limit - used)
+            (node, shard): Report(
+                below_maxmemory_bytes=below_limit_bytes(limit, used, shards[node], self.is_cache)
+            )
             for node, (used, limit, *_) in spaces.items()
             for shard in range(shards[node])
         }

@@ -1,6 +1,7 @@
 """All planners together, through losses, drains and growth. `PlannedCluster` checks each move."""
 
 from collections import Counter
+from itertools import product
 from random import Random
 
 import pytest
@@ -72,8 +73,13 @@ def disturb(cluster: PlannedCluster, random: Random) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", range(scaled(7, 25)))
-def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) -> None:
+@pytest.mark.parametrize(
+    ("seed", "is_cache"),
+    [*product(range(scaled(7, 25)), [False]), *product(range(scaled(4, 12)), [True])],
+)
+def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(
+    seed: int, is_cache: bool
+) -> None:
     random, count = Random(seed), SIZES[seed % len(SIZES)]
     names = random.choice(("abc", "abc", "abcde", [""]))
     machines = [random_machine(random, names[node % len(names)]) for node in range(count)]
@@ -86,7 +92,9 @@ def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) 
         cluster.settle()
         cluster.slot_bytes = 1
         cluster.slot_bytes = int(random.uniform(0.5, 0.89) / max(cluster.fills().values()))
+    cluster.is_cache = is_cache
     for _ in range(5):
+        cluster.moves = 0
         disturb(cluster, random)
         for _ in range(random.randrange(30)):
             cluster.step()
@@ -95,6 +103,7 @@ def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(seed: int) 
             cluster.add(random_machine(random, random.choice(names)))
         cluster.settle()
         assert_nothing_is_left_to_do(cluster)
+        assert cluster.moves <= 5 * len(cluster.machines)
         assert share_of_shards_at_work(cluster, 1) >= 0.75
 
 
@@ -180,3 +189,20 @@ def test_a_full_cache_replaces_each_lost_replica_with_few_moves(seed: int) -> No
         cluster.settle()
         assert all(len(cluster.up & {*nodes}) == 3 for nodes in cluster.members().values())
         assert lost <= cluster.moves <= 2 * lost
+
+
+@pytest.mark.slow
+def test_a_full_cache_fills_a_spare_node_with_few_migrations() -> None:
+    cluster = PlannedCluster([Machine("", shards=2)] * 4)
+    cluster.is_cache = True
+    cluster.settle()
+    assert cluster.fills()[4] > 0.85
+    assert cluster.moves <= 25
+
+
+def test_a_burst_splits_nothing_until_a_node_is_three_quarters_full() -> None:
+    cluster = PlannedCluster([Machine("")] * 6)
+    cluster.load(0.74 * GIB, steps=4)
+    assert len(cluster.members()) == 1
+    cluster.load(0.02 * GIB, steps=1)
+    assert len(cluster.members()) == 2

@@ -23,6 +23,7 @@ class Load:
     def __init__(self, full_seconds: float, evicts: int = 0) -> None:
         self.seconds = self.fill = self.copied = 0.0
         self.pauses = [0]
+        self.spare: dict[int, Space] = {}
         self._full_seconds, self._evicts = full_seconds, evicts
         self._control = PaceControl(lambda m: self.pauses.append(m.pause_ms), lambda: self.seconds)
 
@@ -32,7 +33,7 @@ class Load:
             share = OPEN_SECONDS / (OPEN_SECONDS + self.pauses[-1] / 1000)
             self.fill += 0.5 * share / self._full_seconds
             sizes = int(self.fill * LIMIT_BYTES), int(self.copied * LIMIT_BYTES)
-            room = Room({1: Space(sum(sizes), LIMIT_BYTES, 0, self._evicts)})
+            room = Room({1: Space(sum(sizes), LIMIT_BYTES, 0, self._evicts), **self.spare})
             for group, size_bytes in enumerate(sizes, 1):
                 room.add(group, size_bytes, [1])
             self._control.follow(room, target, False)
@@ -80,3 +81,15 @@ def test_the_reservation_for_a_merge_is_not_growth() -> None:
     room.expect_slots(1, LIMIT_BYTES // 4)
     control.follow(room, 1, False)
     assert sent == []
+
+
+@pytest.mark.parametrize(("full_seconds", "is_slowed"), [(2, True), (20, False)])
+def test_only_a_load_that_would_fill_a_node_unnoticed_is_slowed_before_a_migration(
+    full_seconds: int, is_slowed: bool
+) -> None:
+    load = Load(full_seconds)
+    load.spare[2] = Space(0, LIMIT_BYTES)
+    while load.fill < 0.75:
+        load.run(1, 0)
+    assert load.fill < 0.85
+    assert any(load.pauses) == is_slowed
