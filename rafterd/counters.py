@@ -277,6 +277,8 @@ class Counter(engine.Counter):
     """The first of them, as a packed `ClosedPort`."""
     FORMER_PEER = counter()
     """Shard 0: a node that has called as a member, although this cluster has never grown."""
+    IS_CUT_OFF = counter()
+    """1 while the node is cut off from its cluster, and therefore not ready."""
     HAS_JOINED = counter()
     """Shard 0: 1 unless the node has a join token and is still being admitted or replaced."""
 

@@ -234,7 +234,7 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     idle_seconds: Annotated[int, Meta(ge=0, le=31_536_000), Redis("timeout")] = 0
     """Close a connection that sends no command for this long; 0 disables this."""
     close_when_cut_off: bool = True
-    """Disconnect clients while the node reaches neither a majority nor a leader, so that they
+    """Disconnect clients while the node is cut off from a leader or the majority, so that they
     reconnect to another node."""
     slowlog_microseconds: Annotated[
         int, Meta(ge=-1, le=TIME_MAX), Redis("slowlog-log-slower-than")

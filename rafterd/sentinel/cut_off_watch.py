@@ -1,4 +1,4 @@
-"""Disconnects the clients of a node that is cut off from its cluster.
+"""Makes a node that is cut off from its cluster unready, and then disconnects its clients.
 
 Most clients look for another node only when they lose a connection. Those that connect later are
 stopped by `rafter_kv.server.connection.gates`.
@@ -12,6 +12,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafterd.boot import ShardBoot
+from rafterd.counters import Counter
 from rafterd.sentinel.port import SentinelPort
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -43,11 +44,11 @@ class CutOffWatch:
             self._close_seconds = max(down_after_ms, _CLOSE_MS) / 1000
 
     def poll(self, view: SentinelView, now_seconds: float) -> None:
-        """Close all connections once the node has been cut off for long enough."""
-        if not self._is_enabled:
-            return
+        """Tell /readyz whether the node is cut off. If that lasts, close all connections."""
         has_joined = view.master is not None or self._shared.feature_level > 0
-        if not (view.is_cut_off and has_joined):
+        is_cut_off = view.is_cut_off and has_joined
+        self._shared.set_counter(self._shard, Counter.IS_CUT_OFF, int(is_cut_off))
+        if not (is_cut_off and self._is_enabled):
             self._deadline, self._clients.is_cut_off = None, False
             return
         self._deadline = self._deadline or PollDeadline(self._close_seconds, now_seconds)
@@ -55,7 +56,7 @@ class CutOffWatch:
         if self._deadline.has_passed(now_seconds) and not self._clients.is_cut_off:
             self._clients.is_cut_off = True
             if self._shard == 0:
-                reason = "this node reaches neither a majority nor a leader"
+                reason = "this node is cut off from a leader or from the majority"
                 logger.warning(LogEvent("disconnecting clients", reason=reason))
             for connection in [*self._clients.connections.values()]:
                 connection.close_after_replies()

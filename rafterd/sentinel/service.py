@@ -32,6 +32,8 @@ from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.condition import condition_of
+from rafterd.multiraft.leaders.leader_exchange import LeaderExchange
+from rafterd.multiraft.placement import shard_of_group
 from rafterd.sentinel.cut_off_watch import CutOffWatch
 from rafterd.sentinel.port import SentinelPort
 from rafterd.serving.front import ClientFront
@@ -44,6 +46,8 @@ ANNOUNCE_POLLS: Final = 10
 """The delay of `+switch-master`, so that clients of a crashed master reconnect first. ioredis
 closes permanently if the message arrives during its master lookup."""
 _SILENT_POLLS_MIN: Final = 5
+_MISSING_TIMEOUTS: Final = 3
+"""Followers may name a dead leader for two election timeouts. After this many, it is alive."""
 _GROUPS_MAX: Final = 256
 """At most this many groups are considered, to bound the work of a poll."""
 _IDLE_LOAD: Final = 10
@@ -144,12 +148,18 @@ class SentinelService:
     """The Sentinel state of one shard. Call it on the shard's event loop."""
 
     def __init__(
-        self, boot: ShardBoot, host: KvHost, front: ClientFront, now_seconds: Callable[[], float]
+        self,
+        boot: ShardBoot,
+        host: KvHost,
+        front: ClientFront,
+        leaders: LeaderExchange | None,
+        now_seconds: Callable[[], float],
     ) -> None:
         config, client = boot.config, boot.config.client
         self._shard, self._shared, self._node = boot.shard, boot.shared, config.node.id
         self._host = host
         self._front = front
+        self._leaders = leaders
         self._now_seconds = now_seconds
         run_id = shard_identity(config.cluster_id, self._node, 0).decode()
         self._address = SentinelNode(
@@ -167,7 +177,7 @@ class SentinelService:
         self._choice = MasterChoice(self._node, self._loads)
         self._peers: dict[int, _Peer] = {}
         self._sent: dict[type[PackedReport], object] = {}
-        self._polls = 0
+        self._polls = self._missing_polls = 0
         self._cut_off = CutOffWatch(boot, front.clients, self.port, poll_ms, down_ms)
         self._announced = front.clients.sentinel
         self._stable_polls = 0
@@ -196,7 +206,7 @@ class SentinelService:
         nodes = self._host.registry.nodes()
         quorum = len(nodes) // 2 + 1
         heard = [node for node in nodes if node != self._node and self._hears(node)]
-        is_cut_off = len(heard) + 1 < quorum and not self._has_leader({self._node, *heard})
+        is_cut_off = self._is_cut_off({self._node, *heard}, quorum)
         is_sick = len(heard) >= quorum and bool(condition_of(self._shared))
         own = _Report(
             self._address, self._serves() and not (is_cut_off or is_sick), self._choice.vote
@@ -230,6 +240,31 @@ class SentinelService:
             peer.report = None  # the node may come back as a new process
             return False
         return links.is_up(node, 0) and peer.silent_polls < self._silent_polls_max
+
+    def _is_cut_off(self, reached: set[int], quorum: int) -> bool:
+        """Return whether clients should use another node. Call it once per poll.
+
+        A node that leads a group is never cut off, since cluster clients need it.
+        """
+        is_missing = self._misses_leader(reached) and not self._has_leader({self._node})
+        self._missing_polls = self._missing_polls + 1 if is_missing else 0
+        is_alone = len(reached) < quorum and not self._has_leader(reached)
+        return is_alone or self._missing_polls > _MISSING_TIMEOUTS * self._silent_polls_max
+
+    def _misses_leader(self, reached: set[int]) -> bool:
+        """Return whether the nodes within reach follow a leader that is out of reach."""
+        host, shared = self._host, self._shared
+        if self._leaders is None or reached.issuperset(host.registry.nodes()):
+            return False
+        local = {*shared.local_groups()}
+        for group in self._front.groups[:_GROUPS_MAX]:
+            leader = self._leaders.leader_known_to(reached, group)
+            if leader and leader not in reached and not shared.route(group)[0]:
+                # `reached` tells only about shard 0, which may be restarting.
+                shard = shard_of_group(group, host.registry.shard_count(leader) or 1)
+                if group in local or not (shard and host.exchanger.is_up(leader, shard)):
+                    return True
+        return False
 
     def _has_leader(self, nodes: set[int]) -> bool:
         """Return whether one of the nodes leads a group.

@@ -122,7 +122,7 @@ class ShardServices:
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._watch_cluster(slices)
-        self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
+        self._leaders = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()
         self._address_space = self._make_address_space()
         self._memory = memory = self._make_memory()
@@ -137,7 +137,7 @@ class ShardServices:
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._status.sharding_decisions = self._sharding.decisions
-        self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
+        self._sentinel = SentinelService(boot, self.host, self.front, self._leaders, loop.time)
         self._listeners = ClientListeners(
             boot, self.front, loop, environment, self._sentinel.port.connect
         )
@@ -158,7 +158,7 @@ class ShardServices:
 
     def _serve_admin(self) -> None:
         services = (
-            self._status, self._leader_exchange, self._load_exchange, self._memory, self._settings,
+            self._status, self._leaders, self._load_exchange, self._memory, self._settings,
             self._sentinel, self.checker, self._sharding.survey, self.front.watch,
             self.backups.requests, self._address_space,
         )  # fmt: skip
@@ -467,8 +467,8 @@ class ShardServices:
         self._settings.follow()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        if self._leader_exchange is not None and node != self._config.node.id:
-            self._leader_exchange.link_changed(node, shard, is_up)
+        if self._leaders is not None and node != self._config.node.id:
+            self._leaders.link_changed(node, shard, is_up)
         if self._load_exchange is not None:
             self._load_exchange.link_changed(node, shard, is_up)
         self._map.link_changed(node, shard, is_up)
@@ -602,8 +602,8 @@ class ShardServices:
         if self.host.groups.is_replayed():
             self.expiration.release_sleeping()
         self._counters[Counter.GROUPS_ASLEEP] = len(self.engine.replicas) - len(self.engine.active)
-        if self._leader_exchange is not None:
-            self._leader_exchange.tick()
+        if self._leaders is not None:
+            self._leaders.tick()
         if self._load_exchange is not None:
             self._load_exchange.tick()
 

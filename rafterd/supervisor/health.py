@@ -2,9 +2,9 @@
 
 - Live (/livez): every shard process answers, or is still within its time to start. Restart a node
   that is not live.
-- Ready (/readyz): the node is not sick, every shard serves, and every local replica serves, knows
-  its leader and has caught up since the start. Send no traffic to a node that is not ready. It may
-  be waiting for other nodes.
+- Ready (/readyz): the node is neither sick nor cut off, every shard serves, and every local replica
+  serves, knows its leader and has caught up since the start. Send no traffic to a node that is not
+  ready. It may be waiting for other nodes.
   One that was removed from the cluster is live, as a restart changes nothing, and never ready.
 """
 
@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from rafterd.counters import GroupCounter
+from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
@@ -107,6 +107,8 @@ def _node_problem(shared: SharedState, is_stopping: bool) -> str:
         return "it was removed from the cluster: stop it, its data is no longer needed"
     if condition := condition_of(shared):
         return f"it is {condition.name.lower()}: check its disk and CPU"
+    if shared.get(0, Counter.IS_CUT_OFF):
+        return "it is cut off from a leader or from the majority: check the network"
     return ""
 
 

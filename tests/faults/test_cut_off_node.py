@@ -7,6 +7,7 @@ import pytest
 from rafter_kv.client import Client, Endpoint, Unavailable
 from tests.cluster.kit import HOST, running_cluster
 from tests.faults.cluster import cluster_behind_proxies
+from tests.faults.proxy import CUT
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
@@ -82,3 +83,26 @@ def test_a_node_can_be_told_to_keep_its_clients(tmp_path):
         assert closed.rest() == b""
         assert kept.command(b"GET", b"k").startswith(b"-CLUSTERDOWN")
         assert kept.command(b"PING") == b"+PONG\r\n"
+
+
+def test_a_node_that_misses_the_leader_is_not_ready_and_disconnects_its_clients(tmp_path):
+    extra = {"raft": 'first_leader = "none"\nelection_timeout_ticks = 20'}
+    with cluster_behind_proxies(tmp_path, 4, groups=1, extra=extra) as (cluster, network):
+        leader = wait_for(lambda: cluster.leader_of(1))
+        (empty,) = (n.node for n in cluster if "group_1" not in n.http("/readyz?verbose")[1])
+        follower, other = cluster.nodes.keys() - {leader, empty}
+        with ExitStack() as stack:
+            clients = {n.node: stack.enter_context(RawClient(n.client_port, 60)) for n in cluster}
+            for node in (follower, empty):
+                network.to[leader][0].set(CUT, CUT, node=node)
+                network.to[node][0].set(CUT, CUT, node=leader)
+            for node in (follower, empty):
+                assert clients[node].rest() == b""
+                assert "node failed: it is cut off" in cluster[node].http("/readyz")[1]
+            for node in (leader, other):
+                assert clients[node].command(b"SET", b"k", b"v") == b"+OK\r\n"
+                assert cluster[node].is_ready()
+        network.heal()
+        wait_for(lambda: all(node.is_ready() for node in cluster), "all are ready again", 60)
+        network.cut_off(empty)
+        wait_for(lambda: "it is cut off" in cluster[empty].http("/readyz")[1], "not ready", 60)

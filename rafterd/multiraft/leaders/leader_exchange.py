@@ -9,7 +9,7 @@ report of each node, and the report with the newest term counts. When the link t
 report is deleted: a group that has lost its majority must not seem to have a leader.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from itertools import zip_longest
 
 from rafter_transport.payload import PayloadError
@@ -68,6 +68,11 @@ class LeaderExchange:
         for group, reports in self._reports.items():
             if reports.pop(node, None) is not None:
                 self._publish(group, reports)
+
+    def leader_known_to(self, nodes: Container[int], group: int) -> int:
+        """Return the leader of a group according to these nodes alone; 0 if they know none."""
+        reports = self._reports.get(group, {})
+        return max([each for node, each in reports.items() if node in nodes], default=(0, 0))[1]
 
     def _on_leaders(self, node: int, _shard: int, news: Leaders) -> None:
         for group, leader, term in self._news.receive(node, news):

@@ -30,7 +30,7 @@ class SentinelView(msgspec.Struct, frozen=True):
     quorum: int = 1
     down_after_ms: int = 0
     is_cut_off: bool = False
-    """Whether this node reaches neither a majority of the nodes nor any leader."""
+    """Whether this node reaches no majority and no leader, or misses one that others follow."""
 
 
 def switch_message(before: SentinelView, after: SentinelView) -> bytes | None:
