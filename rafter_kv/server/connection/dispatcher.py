@@ -42,7 +42,12 @@ from rafter_kv.server.connection.routes import ROUTES, Route, counted_name, find
 from rafter_kv.server.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.server.connection.searches import submit_search
 from rafter_kv.server.connection.shown_commands import shows_scripts
-from rafter_kv.server.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
+from rafter_kv.server.connection.slot_rules import (
+    is_barrier,
+    needs_own_slot,
+    refuse_writes,
+    writing_subcommand,
+)
 from rafter_kv.server.connection.tracked_commands import (
     end_blocked_read,
     marks_writes,
@@ -304,7 +309,7 @@ class CommandDispatcher:
                     return submit_scripts(connection, replies, slot, position), answered
                 answered += _scatter(connection, spec, command, slot, position, order)
             else:
-                answered += self._answer(connection, route, command, slot, position)
+                answered += self._answer(connection, route, command, slot, position, order)
                 get_route = self.get_route  # AUTH, HELLO and RESET choose another
                 groups, submit = connection.groups, connection.groups.submit  # as does SELECT
                 slot.is_last = not connection.state.is_open  # QUIT
@@ -337,8 +342,12 @@ class CommandDispatcher:
         command: list[bytes],
         slot: ReplySlot,
         position: int,
+        order: CommandOrder | None,
     ) -> int:
         """Run a server command; return 1 if it is answered, 0 if its reply is pending."""
+        if order is not None and (part := writing_subcommand(route.spec, command)) is not None:
+            command[0] = part.name
+            return _scatter(connection, part, command, slot, position, order)
         slots = self._replies.slots
         slot.note(position, counted_name(route, command))
         if route.spec.name in MESSAGES and (self._messages or follows_others(slots)):

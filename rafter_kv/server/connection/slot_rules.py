@@ -14,11 +14,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.data.command_spec import CommandSpec, Trait
+from rafter_kv.data.command_spec import NO_WAIT, CommandSpec, Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.machine.steps import SMALL_BYTES_MAX, SMALL_COMMANDS, TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.marked_values import RefusedCommand
+from rafter_kv.results import CommandError
+from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.command_order import AFTER_FAILURE
 from rafter_kv.server.connection.routes import find_route, valid_route
@@ -81,15 +83,33 @@ def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
         is_special = bool(connection.watched) or marks_writes(connection)
         return queued is not None and (is_special or not is_small(queued))
     if spec.handler is not None:
-        return spec.group != "connection" and spec.name not in _INDEPENDENT
+        is_independent = spec.group == "connection" or spec.name in _INDEPENDENT
+        return not is_independent and writing_subcommand(spec, command) is None
     command[0] = spec.name
     return (
-        spec.routing not in BY_KEYS
+        not (spec.routing in BY_KEYS or _reads_one_stream_at_once(spec, command))
         or spec.group == "scripting"
         or spec.find_patterns is not None
         or len(command) > ARGUMENTS_PER_PART_MAX
         or connection.groups.coordinator.is_needed(command)
     )
+
+
+def writing_subcommand(spec: CommandSpec, command: list[bytes]) -> CommandSpec | None:
+    """Return the subcommand if it writes to one key, as those of XGROUP do. It fits a run."""
+    found = find_subcommand(spec, command)
+    if isinstance(found, str) or found.handler is not None or not found.is_write:
+        return None
+    return found
+
+
+def _reads_one_stream_at_once(spec: CommandSpec, command: list[bytes]) -> bool:
+    if spec.blocking is None or len(command) > ARGUMENTS_PER_PART_MAX:
+        return False
+    try:
+        return spec.blocking.timeout_seconds(command) == NO_WAIT and len(spec.keys(command)) == 1
+    except CommandError:
+        return False
 
 
 def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> None:

@@ -110,7 +110,8 @@ def consumed_stream() -> Group:
 
 def stream_parts(group: Group) -> dict[int, object]:
     """Return the containers, names and IDs of the stream, by their addresses."""
-    found, waiting = {}, [group.machine._databases.first.table.get_object(b"s")]
+    found: dict[int, object] = {}
+    waiting: list[object] = [group.machine._databases.first.table.get_object(b"s")]
     while waiting:
         each = waiting.pop()
         is_small = each is None or (isinstance(each, int) and each < 1 << 64)

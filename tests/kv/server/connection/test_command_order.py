@@ -30,6 +30,31 @@ def test_random_pipelines_reply_as_on_one_group_even_if_commits_are_refused(refu
             )
 
 
+def test_random_pipelines_of_consumers_reply_as_on_one_group() -> None:
+    templates = (
+        "XADD # 1-* f v", "xgroup create # g 0 MKSTREAM", "XGROUP DELCONSUMER # g c", "DEL #",
+        "XREADGROUP GROUP g c STREAMS # >", "xread STREAMS # 0", "XREAD STREAMS a b 0 0",
+        "XREAD COUNT x STREAMS # 0", "XGROUP CREATE #", "XGROUP HELP", "XINFO GROUPS #",
+        "SELECT 1", "SELECT 0", "PUBLISH news x",
+    )  # fmt: skip
+    draw = random.Random(1)
+    with connected(1) as one, connected(4) as four:
+        for _ in range(20):
+            lines = [each.replace("#", draw.choice("ab")) for each in draw.choices(templates, k=30)]
+            assert four.pipeline(*lines) == one.pipeline(*lines)
+
+
+def test_the_commands_of_a_consumer_do_not_wait_for_each_other() -> None:
+    with connected() as client:
+        client.front.hold()
+        client.post("XADD a 1 f v")
+        client.post("XGROUP CREATE a g $")
+        client.post("XREADGROUP GROUP g c STREAMS a >")
+        assert client.front.pending_count == 3
+        client.server.call(client.front.release)
+        assert client.replies(3)[:2] == [b"1-0", OK]
+
+
 def test_a_pipeline_over_several_groups_is_one_commit() -> None:
     with connected() as client:
         replies = client.pipeline("SET a 1", "RPUSH b x", "MULTI", "INCR a", "INCR c", "EXEC")

@@ -11,10 +11,9 @@ from tests.kv.server.transactions.kit import connected
     "lines",
     [
         "OBJECT ENCODING b",
-        "XGROUP CREATE b g $ MKSTREAM",
         "WATCH b",
         "DBSIZE",
-        "XREAD STREAMS b 0",
+        "XREAD STREAMS b {b}2 0 0",
         "MULTI,GET b,EXEC",
         "SADD b" + " x" * 300,
     ],
@@ -27,6 +26,17 @@ def test_no_command_overtakes_one_for_another_group(lines: str) -> None:
         assert (client.front.pending_count, client.lanes.traffic) == (1, [])
         client.server.call(client.front.release)
         assert not any(map(is_error, client.replies(3 + lines.count(","))))
+
+
+@pytest.mark.parametrize("line", ["XGROUP CREATE b g $ MKSTREAM", "XREAD STREAMS b 0"])
+def test_a_stream_command_that_fits_a_run_overtakes_none_either(line: str) -> None:
+    with connected() as client:
+        client.front.hold()
+        for each in ("SET a 1", line, "SET c 1"):
+            client.post(each)
+        assert (client.front.pending_count, client.lanes.traffic) == (1, [])
+        client.server.call(client.front.release)
+        assert not any(map(is_error, client.replies(3)))
 
 
 def test_after_an_unknown_outcome_the_waiting_writes_and_transactions_are_refused() -> None:
