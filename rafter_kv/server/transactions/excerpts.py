@@ -53,8 +53,8 @@ _SIZE_RATIO_MIN: Final = 4
 """A set is asked for single members if it has this many times as many. Copying takes one trip."""
 _KEYS_PER_ROUND: Final = 2048
 _FIRST_COUNT: Final = 64
-_COUNT_MAX: Final = 4096
-"""A command that may stop early fetches pages that double between these sizes."""
+_GROWTH: Final = 16
+"""Of the samples of an intersection with LIMIT, each of which costs two round trips."""
 
 
 def has_excerpts(spec: CommandSpec) -> bool:
@@ -81,6 +81,7 @@ class Excerpts:
         self._ask_in = ask
         self._fiber = fiber
         self._types: dict[bytes, str] = {}
+        self._counts: dict[bytes, int] = {}
         self._large: dict[bytes, None] = {}
         """The keys of the current `fetch` that have neither a copy nor an excerpt."""
 
@@ -108,12 +109,18 @@ class Excerpts:
         return self._ask_in(self._database, commands)
 
     def _peek(self, keys: list[bytes]) -> None:
-        found = self._ask([name, key] for key in keys for name in (PEEK, b"TYPE"))
+        names, name = [PEEK, b"TYPE"], self._spec.name
+        if name[1:].startswith((b"INTER", b"DIFF")):  # saves `_sizes` a round trip
+            names.append(name[:1] + b"CARD")
+        found = self._ask([each, key] for key in keys for each in names)
         for at, key in enumerate(keys):
-            self._types[key] = found[2 * at + 1]
+            answers = found[len(names) * at : len(names) * (at + 1)]
+            self._types[key] = answers[1]
+            if isinstance(answers[-1], int):
+                self._counts[key] = answers[-1]
             if self._types[key] == TYPE_NONE:  # a leader with a wrong clock declines every PEEK
                 self._copied.add(self._database, key, None, -1)
-            elif not self._copied.add_peeked(self._database, key, found[2 * at]):
+            elif not self._copied.add_peeked(self._database, key, answers[0]):
                 self._large[key] = None
             self._fiber.spend(16)
 
@@ -178,21 +185,24 @@ class Excerpts:
     # Sets -------------------------------------------------------------------------------------
 
     def _sizes(self, keys: list[bytes]) -> list[int]:
-        return self._ask([b"SCARD" if self._types[k] == _SET else b"ZCARD", k] for k in keys)
+        sets = [key for key in keys if key not in self._counts]  # among sorted sets
+        self._counts.update(zip(sets, self._ask([b"SCARD", key] for key in sets), strict=True))
+        return [self._counts[key] for key in keys]
 
-    def _members(self, key: bytes) -> list[bytes]:
-        read = [b"SMEMBERS", key] if self._types[key] == _SET else [b"ZRANGE", key, b"0", b"-1"]
+    def _members(self, key: bytes, count: int = 0) -> list[bytes]:
+        """Return so many different members, or with 0 all."""
+        read = [b"ZRANGE", key, b"0", b"%d" % (count - 1)]
+        if self._types[key] == _SET:
+            read = [b"SRANDMEMBER", key, b"%d" % count] if count else [b"SMEMBERS", key]
         return self._array(self._ask([read])[0])
 
-    def _scan(self, key: bytes) -> Iterator[list[bytes]]:
-        name, step = (b"SSCAN", 1) if self._types[key] == _SET else (b"ZSCAN", 2)
-        cursor, count = b"0", _FIRST_COUNT
-        while True:
-            reply = self._array(self._ask([[name, key, cursor, b"COUNT", b"%d" % count]])[0])
-            yield self._array(reply[1][::step])
-            cursor, count = reply[0], min(2 * count, _COUNT_MAX)
-            if cursor == b"0":
-                return
+    def _samples(self, key: bytes, limit: int) -> Iterator[list[bytes]]:
+        """Yield ever more members if there is a limit, and at last all."""
+        count = max(_FIRST_COUNT, limit)
+        while limit and _SIZE_RATIO_MIN * count < self._counts[key]:
+            yield self._members(key, count)
+            count *= _GROWTH
+        yield self._members(key)
 
     def _of_difference(self, sources: list[bytes]) -> None:
         sizes = self._sizes(sources)
@@ -211,11 +221,15 @@ class Excerpts:
         if not limit and max(sizes) <= _SIZE_RATIO_MIN * min(sizes):
             return
         order = sorted(range(len(sources)), key=sizes.__getitem__)
-        keys, smallest = [*dict.fromkeys(sources)], sources[order[0]]
+        keys = [*dict.fromkeys([sources[at] for at in order])]
+        needs_scores = self._types[keys[0]] == _ZSET and not self._spec.name.endswith(b"CARD")
         common: list[bytes] = []
-        columns: list[list[Any]] = [[] for _ in keys]
-        for members in self._scan(smallest) if limit else iter([self._members(smallest)]):
-            found = self._look_up(keys, members)
+        columns: list[list[Any]] = []
+        for members in self._samples(keys[0], limit):
+            common, columns = [], [[] for _ in keys]
+            found = self._look_up(keys if needs_scores else keys[1:], members)
+            if not needs_scores:
+                found.insert(0, [1.0] * len(members))
             for at, member in enumerate(members):
                 if all(scores[at] is not None for scores in found):
                     common.append(member)
@@ -274,16 +288,15 @@ class Excerpts:
         self._put(key, members, scores)
 
     def _pages(self, reads: list[list[bytes]]) -> Iterator[list[Any]]:
-        for read in reads:
-            offset, count = 0, _FIRST_COUNT
-            while True:
-                pairs = self._array(
-                    self._ask([[*read, b"LIMIT", b"%d" % offset, b"%d" % count]])[0]
-                )
+        firsts = self._ask([*read, b"LIMIT", b"0", b"%d" % _FIRST_COUNT] for read in reads)
+        for at, read in enumerate(reads):
+            pairs, offset, count = self._array(firsts[at]), 0, _FIRST_COUNT
+            yield pairs
+            while len(pairs) == 2 * count:
+                offset, count = offset + count, 4 * count
+                limit = b"LIMIT", b"%d" % offset, b"%d" % count
+                pairs = self._array(self._ask([[*read, *limit]])[0])
                 yield pairs
-                if len(pairs) < 2 * count:
-                    break
-                offset, count = offset + count, min(2 * count, _COUNT_MAX)
 
     # Keys -------------------------------------------------------------------------------------
 

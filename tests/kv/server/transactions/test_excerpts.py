@@ -15,6 +15,7 @@ M1, M2, M3 = NAMES[1:4]
 VALUES = {
     "{a}set": "SADD # " + " ".join(NAMES),
     "{c}set": "SADD # " + " ".join(NAMES[2:]),
+    "{c}some": "SADD # " + " ".join([*NAMES[:63], *map(str, range(SIZE))]),
     "{a}zset": "ZADD # " + " ".join(f"{at / 10} {name}" for at, name in enumerate(NAMES)),
     "{c}zeros": "ZADD # " + " ".join(f"-0 {name}" for name in NAMES[1:]),
     "{a}geo": "GEOADD # "
@@ -75,6 +76,8 @@ IN_PART = [
 WHOLE = [
     "SINTERCARD 2 {a}set {c}set",
     "SINTERCARD 2 {a}set {c}set LIMIT 599",
+    "SINTERCARD 2 {a}set {c}some LIMIT 64",
+    "ZINTERCARD 2 {a}zset {c}some LIMIT 64",
     "SDIFF {a}set {c}set",
     "ZUNIONSTORE {a}zset 2 {a}zset {b}set",
     "ZRANGESTORE {b}new {c}zeros 0 200 REV",
