@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import COLLECTIONS_LEVEL, DELAYED_RESULTS_LEVEL, EFFECTS_LEVEL
+from rafter_core.features import COLLECTIONS_LEVEL, EFFECTS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.legacy.interface import ScriptEngine
 from rafter_kv.data.lua_runtime.runtime import prepare_interpreter
@@ -132,14 +132,14 @@ class DataGroups:
 
     def _delay_publishers(self, group: int, writes: list[Request]) -> list[Callable[[], None]]:
         """Delay the results of the scripts that publish, and return what releases them."""
-        replies, level_of = self.host.rounds.replies, self.host.registry.feature_level_of
+        replies = self.host.rounds.replies
         if self.shared.feature_level < EFFECTS_LEVEL:
             return [replies.hold(group, origin) for origin in self._origins(group)]
         releases = []
         for request in writes:
             origin, commands = request.origin, request.batch.commands
             if positions := [at for at, each in enumerate(commands) if may_publish(each)]:
-                if origin is None or (level_of(origin[0]) or 0) >= DELAYED_RESULTS_LEVEL:
+                if replies.can_delay(origin):
                     releases.append(replies.delay(request, positions))
                 else:
                     releases.append(replies.hold(group, origin))

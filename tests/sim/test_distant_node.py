@@ -80,8 +80,9 @@ def test_a_script_is_answered_if_its_leader_dies_before_its_message_has_arrived(
         assert reply() == ["None"]
 
 
+@pytest.mark.interpreted
 def test_a_script_of_an_older_node_waits_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rafterd.shard.data_groups.DELAYED_RESULTS_LEVEL", 99)
+    monkeypatch.setattr("rafterd.multiraft.routing.reply_sender.DELAYED_RESULTS_LEVEL", 99)
     with with_distant_node(shards=2) as (cluster, near, far):
         subscribe(cluster, far)
         assert latencies(cluster, near, [f"EVAL {SCRIPT} 2 c c"], 0.3)[0] > DELAY_SECONDS
@@ -92,3 +93,34 @@ def test_writes_of_near_groups_do_not_wait_for_the_commits_of_a_distant_one() ->
         lines = [f"MSET {{{tag}}}{at} 1 {{b}}{at} 1" for at, tag in enumerate("aaaaaaccc")]
         times = latencies(cluster, near, lines, 1.2)
         assert min(times[:6]) > DELAY_SECONDS > 5 * max(times[6:])
+
+
+@pytest.mark.parametrize("keys", ["b b", "b c"])
+def test_a_script_does_not_wait_for_the_messages_of_others_in_its_commit(
+    keys: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # An injected relocation may choose the distant node.
+    monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _node, _point: False)
+    quiet = "redis.call('INCR',KEYS[1]);redis.call('SET','{'..KEYS[2]..'}post','PUBLISHED')"
+    with with_distant_node(shards=2) as (cluster, near, far):
+        subscribe(cluster, far)
+        ask(cluster, near, f"EVAL {quiet} 2 {keys}")
+        lines = [f"EVAL {SCRIPT} 2 {keys}", f"EVAL {quiet} 2 {keys}"] * 8
+        times = latencies(cluster, near, lines, 0.009)
+        assert min(times[::2]) > DELAY_SECONDS > max(times[1::2])
+
+
+def test_excerpts_of_a_distant_value_take_few_round_trips() -> None:
+    trips = {
+        "SINTER {a}few {b}few": 4,
+        "SINTER {a}few {b}many": 4,
+        "SINTERCARD 2 {a}many {b}many LIMIT 1": 5,
+        "GEOSEARCHSTORE b {a}geo FROMLONLAT 9 9 BYRADIUS 90 km COUNT 1 ANY": 5,
+    }
+    with with_distant_node(shards=1) as (cluster, near, far):
+        for key, size in ("{a}few", 200), ("{b}few", 200), ("{a}many", 2500), ("{b}many", 2500):
+            ask(cluster, far, f"SADD {key} " + " ".join(f"{key[1]}{at}" for at in range(size)))
+        ask(cluster, far, "GEOADD {a}geo " + " ".join(f"0 0 {at}" for at in range(200)))
+        ask(cluster, near, "GET a")
+        times = {line: latencies(cluster, near, [line], 0.05)[0] for line in trips}
+        assert {line: int(times[line] / DELAY_SECONDS) for line in trips} == trips

@@ -56,6 +56,7 @@ _FIRST_CHUNK: Final = 4
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _decode: Final[Callable[[bytes], Any]] = msgspec.msgpack.Decoder().decode
 _ANY_KEY: Final = _encode(None)
+_PACKED_MESSAGES: Final = [_encode(name) for name in sorted(MESSAGES)]
 _OPERATIONS: Final = OPERATIONS
 """Compiled code would look up the imported name at each use."""
 
@@ -81,7 +82,8 @@ def locked_keys(effects: Arguments) -> list[bytes] | None:
 
 def may_publish(command: Arguments) -> bool:
     """Tell whether a logged command is effects with a message. A value can look like one."""
-    return command[0] == EFFECTS and any(b"PUBLISH" in each for each in command[_FIRST_CHUNK:])
+    chunks = command[_FIRST_CHUNK:] if command[0] == EFFECTS else []
+    return any(name in chunk for chunk in chunks for name in _PACKED_MESSAGES)
 
 
 def replay(

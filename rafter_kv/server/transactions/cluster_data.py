@@ -60,6 +60,8 @@ class ClusterData(ScriptData):
         self._functions: Functions | None = None
         self.messages: list[list[bytes]] | None = None
         """Collects the running script's messages. If None, they are among its effects."""
+        self.may_publish = False
+        """Set when a message joins the effects, or a script runs where that cannot be seen."""
         self._message_bytes = 0
         self._prediction = prediction
         self._values: SmallValues | None = None
@@ -85,6 +87,7 @@ class ClusterData(ScriptData):
 
     def forward(self, group: int, database: int, run: list[bytes], take: Take) -> None:
         """Have the leader of a group evaluate a RUN in its workspace."""
+        self.may_publish = True
         if self._values is not None:
             self._values.forget(None)
         if run[2] in (b"EVAL", b"EVAL_RO"):
@@ -129,6 +132,7 @@ class ClusterData(ScriptData):
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:
+            self.may_publish = True
             self._send(self.participants.coordinator, 0, command, _ignore)
             return
         self._message_bytes += size_of(command)

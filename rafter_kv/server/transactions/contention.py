@@ -106,6 +106,7 @@ class Member:
         # Set by an interactive commit. A member may be refused while the others commit.
         self.outcome: RequestOutcome = DONE
         self.results: list[Result] | None = None
+        self.may_publish = False
         if division is None:
             self._add_first_keys()
             self.is_alone = has_search(transaction)

@@ -21,6 +21,8 @@ class MemberReport(NamedTuple):
     results: list[Any] | None
     times: list[int] | None = None
     """From level 7: the execution time of each step."""
+    may_publish: bool = True
+    """Sent with `times`: whether its effects may have a message."""
 
 
 class Executed(NamedTuple):
@@ -43,7 +45,7 @@ def encode_report(report: Report) -> list[Any]:
         return [None] if report is Declined.LARGE_RESULTS else []
     if isinstance(report, RequestOutcome):
         return [report.status.name, report.line]
-    rows = [[] if each is None else [*each][: 4 if each.times else 3] for each in report.members]
+    rows = [[] if each is None else [*each][: 5 if each.times else 3] for each in report.members]
     return [report.workspaces, report.steps, rows]
 
 

@@ -337,13 +337,12 @@ class _InteractiveCommit:
         postponed, is_delayed = self._runner.postponed, publishers.waiting > 1
         if postponed or is_delayed:
             for member in [*members]:
-                steps = member.transaction.steps
                 if member.transaction in postponed:
                     searches = postponed.pop(member.transaction)
                     publishers.answers.append(
                         partial(conclude, self._front_end, self._table, member, searches)
                     )
-                elif is_delayed and any(step.command[0] in RUNNING_SCRIPTS for step in steps):
+                elif is_delayed and member.may_publish:
                     publishers.answers.append(member.succeed)
                 else:
                     continue
@@ -400,6 +399,9 @@ class _InteractiveCommit:
         for member, row in zip(members, report.members, strict=True):
             if row is not None:
                 member.results = row.results
+                member.may_publish = row.may_publish and any(
+                    step.command[0] in RUNNING_SCRIPTS for step in member.transaction.steps
+                )
                 member.outcome = (
                     RequestOutcome(Status.REFUSED, row.line) if row.results is None else DONE
                 )
@@ -417,7 +419,13 @@ class _InteractiveCommit:
             self.report = Declined.LARGE_RESULTS
         else:
             rows = [
-                MemberReport(each.renewals, each.outcome.line, each.results, self._times_of(each))
+                MemberReport(
+                    each.renewals,
+                    each.outcome.line,
+                    each.results,
+                    self._times_of(each),
+                    each.may_publish,
+                )
                 if each in members
                 else None
                 for each in self._received

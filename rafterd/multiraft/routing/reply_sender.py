@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from rafter_core.features import EXECUTION_TIMES_LEVEL
+from rafter_core.features import DELAYED_RESULTS_LEVEL, EXECUTION_TIMES_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.raft_sender import PeerLinks
@@ -29,6 +29,7 @@ WAITING_MAX: Final = 8192
 """Replies that may wait for one link; a router has few batches of each group in flight."""
 
 NO_SPACE: Final = "-ERR The reply is too large to be sent between shards"
+_DELAYS: Final = frozenset((ReplyStatus.DELAY, ReplyStatus.RELEASE))
 
 
 class ReplyLinks(PeerLinks, Protocol):
@@ -52,7 +53,15 @@ class _Hold:
 class ReplySender(ReplyWriter):
     """Delivers replies to local and remote routers. Use it only on the shard's loop."""
 
-    def __init__(self, links: ReplyLinks, router: Router, scheduler: RoundScheduler) -> None:
+    def __init__(
+        self,
+        links: ReplyLinks,
+        router: Router,
+        scheduler: RoundScheduler,
+        level_of: Callable[[int], int | None],
+    ) -> None:
+        """`level_of` returns the feature level that a node supports, if known."""
+        self._level_of = level_of
         self._links = links
         self._router = router
         self._scheduler = scheduler
@@ -68,10 +77,14 @@ class ReplySender(ReplyWriter):
         else:
             holds[-1].replies.append(reply)
 
+    def can_delay(self, origin: Origin) -> bool:
+        """Tell whether a router knows DELAY and RELEASE. Otherwise only `hold` is possible."""
+        return origin is None or (self._level_of(origin[0]) or 0) >= DELAYED_RESULTS_LEVEL
+
     def delay(self, request: Request, positions: list[int]) -> Callable[[], None]:
         """Keep some results of an unanswered request from their clients until the result is called.
 
-        Its router must support DELAYED_RESULTS_LEVEL. Otherwise only `hold` is possible.
+        Check `can_delay` first.
         """
         self._delay_number = number = self._delay_number + 1
         ticket, attempt = request.ticket, request.attempt
@@ -147,6 +160,8 @@ class ReplySender(ReplyWriter):
 
     def _post(self, node: int, shard: int, reply: Reply) -> Reply | None:
         """Post the first item of a reply and return the rest, or the reply if it has to wait."""
+        if reply.status in _DELAYS and not self.can_delay((node, shard)):
+            return None  # the node has come back with an older version, which would close the link
         links = self._links
         item, rest = encode_reply(reply)
         if links.post(node, shard, Channel.REPLY, item):

@@ -21,6 +21,7 @@ class Links:
         self.up: set[tuple[int, int]] = set()
         self.result_bytes_max = 1 << 30
         self.is_full = False
+        self.levels = {2: 7}
         self.posted: list[tuple[int, int, Reply]] = []
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
@@ -50,7 +51,7 @@ REQUEST = Request(Batch(1, 1, 0, 1, [[b"GET", b"k"]], []), 7, 1, origin=(2, 1))
 
 def reply_sender(links: Links) -> ReplySender:
     bench = RouterBench()
-    return ReplySender(links, bench.router, bench.scheduler)
+    return ReplySender(links, bench.router, bench.scheduler, links.levels.get)
 
 
 def _reply(ticket: int, results: Sequence[object]) -> Reply:
@@ -175,3 +176,15 @@ def test_held_replies_keep_their_order_and_are_lost_with_their_link() -> None:
     answers.link_changed(2, 1, is_up=False)
     release()
     assert [reply.ticket for *_, reply in links.posted] == [0, 1, 2]
+
+
+def test_a_node_that_returns_with_an_older_version_gets_no_status_that_it_lacks() -> None:
+    links = Links()
+    answers = reply_sender(links)
+    release = answers.delay(REQUEST, [0])
+    answers.write(REQUEST, _reply(7, [1]))
+    release()
+    links.levels[2] = 6
+    links.up.add((2, 1))
+    answers.link_changed(2, 1, is_up=True)
+    assert [reply.status for *_, reply in links.posted] == [ReplyStatus.DONE]

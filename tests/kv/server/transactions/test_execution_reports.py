@@ -30,6 +30,10 @@ WORKSPACES = [7, 2, [[2, 11, True]], []]
             ),
             [WORKSPACES, 3, [[1, "+OK", [5]], [], [0, "-NO", None]]],
         ),
+        (
+            Executed(WORKSPACES, 1, [MemberReport(0, "+OK", [5], [9], may_publish=False)]),
+            [WORKSPACES, 1, [[0, "+OK", [5], [9], False]]],
+        ),
     ],
 )
 def test_a_report_keeps_its_released_form(report: Report, sent: list[Any]) -> None:
