@@ -306,7 +306,8 @@ class VersionedReads:
             self._fail(request.transaction, failure)
 
     def _may_repeat(self, request: ReadRequest, changes: list[int]) -> bool:
-        if len({*changes}.intersection(request.changes)) > 1:
+        # The first attempt may have checked against old versions, or none.
+        if request.attempts > 1 and len({*changes}.intersection(request.changes)) > 1:
             return False  # several keys keep changing, so more rounds would be in vain
         has_attempts = request.is_small and request.attempts < ATTEMPTS_MAX
         return has_attempts and not self._deadlines.has_waited(request.transaction)

@@ -88,8 +88,24 @@ def test_two_reads_of_changing_keys_send_only_their_request_to_the_locks(other: 
         rewrite_before_checks(clients[0], other)
         replies = gathered(clients, ["MGET {a}x c"], [f"MGET a {other.decode()} {{c}}x"])
         assert replies == [[[None, None]], [[b"new", b"new", None]]]
-        assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", other, b"{c}x"] * 2])
+        assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", other, b"{c}x"] * 4])
         assert len(clients[0].requests(DECIDE)) == 1
+
+
+def test_a_single_write_of_several_keys_sends_no_reader_to_the_locks() -> None:
+    with connected() as client:
+        front: Any = client.front
+        submit, writes = front.submit, [b"a", b"b"]
+
+        def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+            while writes and command[0] == VERSION and command[1]:
+                key = writes.pop()
+                front.execute(front.group_by_slot[slot_of(key)], [b"SET", key, b"new"], 0)
+            submit(group, command, *rest)
+
+        front.submit = interrupted
+        assert client.run("MGET a b") == [b"new", b"new"]
+        assert not client.requests(DECIDE)
 
 
 def test_a_key_that_changes_in_the_second_round_is_not_mixed_with_a_newer_one() -> None:
