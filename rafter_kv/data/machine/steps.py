@@ -316,6 +316,18 @@ def transaction_length(command: list[bytes]) -> int:
     return int(command[1]) if command[0] == TRANSACTION else 0
 
 
+def transaction_start(commands: Sequence[Arguments], position: int) -> int:
+    """Return where the transaction around a position of a batch begins, or else that position."""
+    if position >= len(commands):
+        return position
+    if commands[0][0] == TOGETHER:
+        return 0
+    for at in range(position, -1, -1):
+        if commands[at][0] == TRANSACTION:
+            return at if position <= at + int(commands[at][1]) else position
+    return position
+
+
 def step_of(commands: Sequence[Arguments]) -> tuple[bytes, int]:
     """Return the name of the step that a batch is, and the number of its transaction, or b"", 0."""
     if is_commit_step(commands):

@@ -6,6 +6,7 @@ unparsed, and a protocol error waits behind the commands before it.
 
 from __future__ import annotations
 
+import re
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
@@ -18,6 +19,7 @@ from rafter_kv.server.connection.memory_meter import MemoryMeter
 from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import refuse_large_requests, refuse_long_keys
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
+from rafter_kv.server.connection.window import COMMANDS_FIRST
 from rafter_kv.server.front_end.connection_state import Client, Login, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
 
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from rafter_core.slices import Work
     from rafter_kv.server.front_end.front_end import FrontEnd
 
+_NEXT_REQUEST: Final = re.compile(rb"\r\n\*\d{1,9}\r\n\$")
 INPUT_CHUNK_BYTES: Final = 8 * 1024
 """A longer read is parsed in chunks, and the event loop runs in between."""
 BYTES_BEFORE_LOGIN_MAX: Final = 16 * 1024
@@ -162,12 +165,11 @@ class RequestReader:
 
     def _parse_chunks(self, connection: ClientConnection) -> Work:
         state, flow = connection.state, self._flow
+        connection.is_loading = connection.is_loading or _is_long_pipeline(flow.unparsed)
         while flow.unparsed and state.is_open and not state.is_held:
             # Nothing is unparsed meanwhile, or the chunk would be kept again.
             data, flow.unparsed = flow.unparsed, bytearray()
             chunk = bytes(memoryview(data)[: _chunk_length(data)])
-            if len(chunk) < len(data) and chunk.endswith(b"\r\n"):  # more requests follow
-                connection.is_loading = True
             whole_bytes = self._parser.retained_bytes + len(chunk)
             flow.is_resuming = True
             self.receive(connection, chunk)
@@ -197,6 +199,15 @@ class RequestReader:
         slot = self._replies.begin_slot(connection, [[]], 0)
         slot.replies[0], slot.is_last = f"-ERR {error}", True
         self._replies.end_slot(slot, 1, 1)
+
+
+def _is_long_pipeline(data: bytearray) -> bool:
+    """Estimate from its first chunk whether input has more requests than a first window."""
+    length = _chunk_length(data)
+    if not _NEXT_REQUEST.match(data, length - 2):
+        return False
+    count = 1 + len(_NEXT_REQUEST.findall(data, 0, length))
+    return count * len(data) > COMMANDS_FIRST * length
 
 
 def _chunk_length(data: bytearray) -> int:

@@ -14,7 +14,14 @@ from mypy_extensions import mypyc_attr
 from rafter_core.features import EFFECTS_LEVEL, PROGRESS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import NOT_STARTED, CommitStep, DecideStep, HoldStep, Unit
+from rafter_kv.data.machine.steps import (
+    NOT_STARTED,
+    CommitStep,
+    DecideStep,
+    HoldStep,
+    Unit,
+    transaction_start,
+)
 from rafter_kv.data.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.data.slot_transfer.commands import prepared_handover
 from rafter_kv.slot_table import MOVED
@@ -55,7 +62,7 @@ class KvQueue(GroupService):
         self.entries = EntryRules(replica, machine, self.locked_keys)
         self._reads = LeaderReads(machine)
         self._may_expire_more = False
-        self._named = (0, 0)  # the ticket and position in the last keepalive
+        self._named = (0, 0, 0)  # the session, ticket and position in the last keepalive
         self._named_count = self._named_ms = 0
 
     @property
@@ -176,15 +183,14 @@ class KvQueue(GroupService):
         """
         has_level = self.machine.feature_level() >= PROGRESS_LEVEL
         late_ms = self._clock.elapsed_ms() + self.timeout_ms // LATE_SHARE
+        renewed_ms = self._named_ms + self.timeout_ms - self.timeout_ms // LATE_SHARE
         # A router fails the earlier batches of a session together with a late one.
         sessions = {request.batch.session for entry in self.in_flight for request in entry.writes}
         for request in [*self._reads.barrier.waiting, *self._queue]:
             is_free = not (request.timestamp_ms or request.batch.session in sessions)
             has_chunks = self._chunks is not None and self._chunks.asked is request.batch
             if not is_free and 0 < self._named_ms <= request.start_by_ms:
-                request.start_by_ms = max(
-                    request.start_by_ms, self._named_ms + self.timeout_ms // 2
-                )
+                request.start_by_ms = max(request.start_by_ms, renewed_ms)
             if request is running or has_chunks:
                 self.keep_alive(request)
             elif has_level and is_free and self._is_late_at(request, late_ms):
@@ -344,12 +350,13 @@ class KvQueue(GroupService):
     # Replies ------------------------------------------------------------------------------------
 
     def note_running(self, request: Request, position: int) -> None:
-        """Record the command that the next keepalives name."""
-        request.running = position
-        if self._named != (request.ticket, position):
-            if self._named != (0, 0):
+        """Record the command that the next keepalives name. A transaction counts as one."""
+        request.running, batch = position, request.batch
+        named = (batch.session, request.ticket, transaction_start(batch.commands, position))
+        if self._named != named:
+            if self._named != (0, 0, 0):
                 self._named_count = (self._named_count + 1) % _NAMED_COUNTS
-            self._named, self._named_ms = (request.ticket, position), self._clock.elapsed_ms()
+            self._named, self._named_ms = named, self._clock.elapsed_ms()
 
     def report_waiting(self, request: Request) -> None:
         """See `GroupService`. It names a position past the end, which changes with the command."""

@@ -33,6 +33,7 @@ from rafter_kv.data.machine.steps import (
     is_commit_step,
     is_finish,
     transaction_length,
+    transaction_start,
 )
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import (
@@ -464,9 +465,10 @@ class KvRouter(Router):
         at = reply.start + max(0, len(reply.results) - 1)
         note_work(outbound, reply, at, now_seconds)
         if route.main is not None and not reply.results:
-            if outbound.reported_at not in (-1, at):
+            start = transaction_start(outbound.batch.commands, at)
+            if outbound.reported_at not in (-1, start):
                 note_progress(route, self._owners, now_seconds)
-            outbound.reported_at = at
+            outbound.reported_at = start
         # A batch may have spent its time behind locks, or behind a backlog of the same leader.
         if route.detour or has_backlog(self._routes[route.group], outbound.formed_seconds):
             grant_time(outbound, now_seconds)

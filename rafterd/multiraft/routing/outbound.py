@@ -162,7 +162,8 @@ class OutboundBatch:
 
     def start_late(self, deadline_seconds: float) -> None:
         """Give the batch at least this deadline, for all its commands."""
-        self._deadline_seconds = self._due_seconds = max(self._deadline_seconds, deadline_seconds)
+        self._deadline_seconds = max(self._deadline_seconds, deadline_seconds)
+        self._due_seconds = max(self._due_seconds, deadline_seconds)
 
     def has_target(self) -> bool:
         """Return whether the batch has been sent.

@@ -3,8 +3,9 @@
 import pytest
 
 from rafter_core.features import PROGRESS_LEVEL
-from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, TRANSACTION
 from rafter_kv.results import PAGE
+from rafterd.kv_service.router.batch_pace import FIRST_COUNT
 from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
 from rafterd.multiraft.routing import group_service
 from rafterd.multiraft.routing.requests import ReplyStatus
@@ -49,6 +50,28 @@ def test_the_others_of_a_batch_are_answered_at_the_deadline_and_only_once():
     work(bench, request, 2, 3 * TIMEOUT_SECONDS)
     bench.reply(request, results=[1, b"1", 7, 2])
     assert answers(slots) == [UNKNOWN_OUTCOME, NOT_STARTED, 7, UNKNOWN_OUTCOME]
+
+
+def test_the_others_of_a_batch_keep_their_deadline_after_a_backlog():
+    bench = router()
+    submit_each(bench, *["SORT short STORE b"] * (FIRST_COUNT + 1))
+    while sent := bench.round():
+        for each in sent:
+            bench.reply(each.request)
+    slots = submit_each(bench, "SORT long STORE b", "INCR a")
+    work(bench, only(bench.round()).request, 0, TIMEOUT_SECONDS + 0.1)
+    assert answers(slots) == [None, UNKNOWN_OUTCOME]
+
+
+def test_a_long_pipeline_does_not_wait_for_a_long_transaction_in_its_batch():
+    bench, loader = router(), FakeConnection()
+    loader.is_loading = True
+    own = [bench.submit(each) for each in (f"{TRANSACTION.decode()} 5", *["SORT a STORE b"] * 5)]
+    other = bench.submit("INCR c", connection=loader)
+    request = only(bench.round()).request
+    for position in range(1, 6):
+        work(bench, request, position, TIMEOUT_SECONDS / 4)
+    assert answers([own[-1], other]) == [None, UNKNOWN_OUTCOME]
 
 
 def test_a_connection_stops_waiting_when_the_long_command_of_another_follows_its_own():
