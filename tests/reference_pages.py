@@ -62,6 +62,7 @@ A reload logs the changes that need a restart. If a file is invalid, nothing cha
 
 EXAMPLE = """\
 # Configuration of one rafterd node, with every setting at its default.
+# Settings that the previous version refuses are commented out, so that you can downgrade.
 # Reference: docs/reference/configuration.md. In the repository, `make docs` generates this file.
 #
 # Flags override environment variables (RAFTERD_SECTION__KEY), which override this file.
@@ -131,7 +132,8 @@ def _example() -> Iterator[str]:
             note = "" if setting.change is Change.RESTART else f" [{_change(setting)}]"
             lines = textwrap.wrap(help_text(setting) + note, 98, break_on_hyphens=False)
             yield from (f"# {line}" for line in lines)
-            yield f"{setting.name} = {json.dumps(setting.value(Config()))}"
+            line = f"{setting.name} = {json.dumps(setting.value(Config()))}"
+            yield f"# {line}" if setting.is_new else line
     yield ""
 
 

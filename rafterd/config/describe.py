@@ -54,7 +54,11 @@ def to_toml(config: Config, origins: Mapping[str, str]) -> str:
             if key == "cluster.groups" and config.cluster.is_automatic:
                 value = 0
             line = f"{name} = {_toml_value(NOT_SHOWN if value and is_secret(key) else value)}"
-            lines.append(f"{line}  # {printable(origins[key])}" if key in origins else line)
+            if key in origins:
+                line = f"{line}  # {printable(origins[key])}"
+            elif SETTINGS[key].is_new:
+                line = f"# {line}"
+            lines.append(line)
         lines.append("")
     return "\n".join(lines)
 

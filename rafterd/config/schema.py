@@ -33,6 +33,7 @@ from rafterd.multiraft.declarations import (
     Redis,
     Seconds,
     Section,
+    Since,
     Variable,
 )
 from rafterd.multiraft.placement import group_members
@@ -312,7 +313,7 @@ class ClusterSection(HostCluster, frozen=True):
     pods: Annotated[int, Meta(ge=0, le=NODES_MAX)] = 0
     """Number of hosts `NAME-0`, `NAME-1`, ... that share this configuration. They create, join and
     rejoin their cluster automatically. 0 disables this."""
-    hold_upgrade: Annotated[bool, Variable("RAFTERD_HOLD_UPGRADE")] = False
+    hold_upgrade: Annotated[bool, Variable("RAFTERD_HOLD_UPGRADE"), Since(7)] = False
     """Keep the feature level until `rafter-cli upgrade finalize`, so that you can go back to the
     previous version. A new cluster starts one level below the highest. Also set by
     `RAFTERD_HOLD_UPGRADE`, which 0.6.0 ignores, while it refuses this key."""

@@ -12,6 +12,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 import msgspec
 from msgspec import Meta
 
+from rafter_core.features import FEATURE_LEVEL
 from rafterd.multiraft.address import ADDRESS_FORM, MEMBER_FORM, Address, check_host, parse_member
 
 
@@ -38,6 +39,12 @@ class Variable(NamedTuple):
     """A second environment variable. It has no `__`, so that older versions ignore it."""
 
     name: str
+
+
+class Since(NamedTuple):
+    """The feature level of the first version that has the setting."""
+
+    level: int
 
 
 class Form(NamedTuple):
@@ -69,6 +76,8 @@ class Declaration:
         self.key = f"{section}.{field.name}"
         self.variable = f"RAFTERD_{section}__{field.name}".upper()
         self.alias: Variable | None = markers.get(Variable)
+        self.is_new: bool = markers.get(Since) == Since(FEATURE_LEVEL)
+        """The previous version refuses its key, so generated files have it as a comment."""
         self.flag: Flag | None = markers.get(Flag)
         self.form: Form | None = markers.get(Form)
         self.redis: Redis | None = markers.get(Redis)

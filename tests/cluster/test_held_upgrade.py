@@ -15,6 +15,8 @@ import pytest
 import redis
 
 from rafter_core.features import FEATURE_LEVEL
+from rafterd.config.describe import to_toml
+from rafterd.config.loading import load_config
 from tests.cluster.backups import Archive, cli, content, fill
 from tests.cluster.growing import join
 from tests.cluster.kit import Cluster, Node, running_cluster
@@ -125,6 +127,16 @@ def test_a_held_cluster_takes_newer_data_only_once_it_is_finalized(tmp_path: Pat
         cli_json(cluster, "upgrade", "finalize")
         cli_json(cluster, "restore", backup)
         assert client.bf().exists("filter", "a")
+
+
+def test_the_previous_release_accepts_the_sample_and_the_shown_defaults(tmp_path: Path) -> None:
+    old, shown = packages_of(RELEASES[PREVIOUS], tmp_path / "old"), tmp_path / "shown.toml"
+    shown.write_text(to_toml(*load_config()))
+    variables = {**os.environ, **HOLD, "PYTHONPATH": str(old)}
+    for path in (Path(__file__).parents[2] / "deploy" / "rafterd.toml", shown):
+        command = [sys.executable, "-m", "rafterd", "config", "show", "--config", str(path)]
+        done = subprocess.run(command, env=variables, cwd=old, capture_output=True, check=False)
+        assert done.returncode == 0, done.stderr
 
 
 def old_cli(old: Path, cluster: Cluster, *arguments: str | Path) -> None:
