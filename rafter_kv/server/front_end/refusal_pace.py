@@ -40,7 +40,8 @@ class RefusalPace:
         is_quick = now_seconds - self._sent_seconds < _ITERATION_SECONDS
         count_max = max(self.count_min, self._count * (9 if is_quick else 6) // 8)
         due: list[Callable[[], None]] = []
-        while waiting and len(due) < count_max and waiting[0][0] <= now_seconds:
+        # The sockets have been polled after the last call, but perhaps long before this one.
+        while waiting and len(due) < count_max and waiting[0][0] <= self._sent_seconds:
             due.append(waiting.popleft()[1])
         self._count, self._sent_seconds = len(due), now_seconds
         if waiting:
