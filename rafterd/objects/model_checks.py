@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 from collections.abc import Collection, Iterable, Iterator, Sized
 from typing import Any, Final
 
@@ -24,26 +25,36 @@ MASK: Final = "**********"
 _TYPE_ERRORS: Final = ("_type", "_parsing", "enum", "literal_error", "union_tag_invalid")
 _NUMBER_ERRORS: Final = ("int_type", "float_type", "bool_type")
 _LAYOUT_ERRORS: Final = ("missing", "extra_forbidden")
-"""These come from a model's serializers and aliases, and not from its values."""
+"""These may come from a model's serializers and aliases, and not from its values."""
 
 
 def checked_input(model: Any) -> tuple[str, list[Any]]:
     """Return JSON from which a model's class can make it again, and pydantic's errors for that."""
     text = _input_of(model, ())
-    if errors := _errors(type(model), text):
-        text = _input_of(model, {key for each in errors for key in each["loc"]})
+    errors = _errors(type(model), text)
+    if refused := [each for each in errors if each["type"] not in _LAYOUT_ERRORS]:
+        text = _input_of(model, {key for each in refused for key in each["loc"]})
         errors = _errors(type(model), text)
     return text, [each for each in errors if not _is_due_to_json(model, each)]
 
 
 def _is_due_to_json(model: Any, error: Any) -> bool:
     """Tell whether an error is about a type that is right in the model, such as a tuple key."""
+    if error["type"] in _LAYOUT_ERRORS:
+        return not _is_in_raw_value(model, error["loc"][:-1])
     return error["type"].endswith(_TYPE_ERRORS) and all(
         fields_of(type(each))[name].has_type(value)
         for each in [model, *(inner for inner, _ in objects_in(model, _plain(model)))]
         for name, value, info in _declared(each)
         if {name, input_key(name, info)} & {"root", *error["loc"]}
     )
+
+
+def _is_in_raw_value(model: Any, place: Iterable[object]) -> bool:
+    """Tell whether a place has no model, and a wrong type, as where a dict was assigned."""
+    owner, name = _field_at(model, place)
+    is_given = name in owner.model_fields_set
+    return is_given and not fields_of(type(owner))[name].has_type(vars(owner)[name])
 
 
 def is_due_to_edit(error: Any, model: Any, read: Any, read_errors: list[Any]) -> bool:
@@ -116,7 +127,7 @@ def _errors(cls: Any, text: str, strict: bool | None = None) -> list[Any]:
         found = error.errors(include_url=False, include_context=False)
         if strict is None and not any(each["type"] in _NUMBER_ERRORS for each in found):
             return _errors(cls, text, False)  # behind a validator, a strict date refuses its JSON
-        return [each for each in found if each["type"] not in _LAYOUT_ERRORS]
+        return found
     return []
 
 
@@ -131,9 +142,11 @@ def _input_of(model: Any, refused: Collection[object]) -> str:
     for each, found in objects_in(model, data):
         for name, value, info in _declared(each):
             key, wanted = key_of(name, info), input_key(name, info)
-            if key not in found or wanted in refused:
+            is_lost = type(value) is float and not math.isfinite(value)  # its JSON is null
+            if key not in found or wanted in refused or is_lost:
                 found[key] = _plain(value)
-            if wanted in refused and name not in each.model_fields_set and value == info.default:
+            is_unset = wanted in refused and name not in each.model_fields_set
+            if is_unset and (value is info.default or value == info.default):
                 moves.append((found, key, None))
             elif wanted != key:
                 moves.append((found, key, wanted))

@@ -1,21 +1,27 @@
 """Finds the fields that a model's own code may change after their constraints have passed.
 
-Such a field can hold what its model would refuse as input.
+Such a field can hold what its model would refuse as input. Running the code cannot tell: rounding
+makes 0.0 of a valid 0.001, and then returns 0.0 just as a validator that only checks would.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dis
 import inspect
+import re
 from collections.abc import Iterator
+from functools import partial
 from itertools import pairwise
+from types import FunctionType, MethodType
 from typing import Any, Final
 
-from rafterd.objects.model_json import is_own
+from rafterd.objects.model_json import is_own, schemas_in
 from rafterd.objects.records import per_class
 
 _SETTERS: Final = frozenset({"setattr", "__setattr__", "__dict__", "vars", "model_copy"})
 _ANY: Final = "*"
+_ACCESS: Final = re.compile("(LOAD|STORE)_(?:FAST|DEREF)")
 
 
 @per_class
@@ -33,8 +39,10 @@ def is_rewritten(outer: Any, cls: Any, name: str) -> bool:
 def _rewritten(outer: Any) -> set[object]:
     """Return the names that are assigned, and `(class, name)` where a validator converts."""
     found: set[object] = set()
+    known = [each["cls"] for each in schemas_in(outer) if isinstance(each.get("cls"), type)]
+    classes = [*{base for each in known for base in each.__mro__}]
     for function, cls, name in _late_code(outer.__pydantic_core_schema__):
-        found.update(_assigned(function, cls, set()))
+        found.update(_assigned(function, classes, set()))
         if name and not _returns_its_argument(function):
             found.add((cls, name))
     return found
@@ -63,38 +71,51 @@ def _late_code(schema: Any, cls: Any = None, name: str = "") -> Iterator[tuple[A
 
 
 def _plain(function: Any) -> Any:
-    """Return the Python function behind a method, a partial or a decorator, or None."""
-    for name in "func", "__func__":
-        function = getattr(function, name, function)
-    function = inspect.unwrap(function) if inspect.isfunction(function) else None
-    return function if inspect.isfunction(function) else None
+    """Return the Python function behind a method or a partial, or None."""
+    while type(function) in (partial, MethodType, classmethod, staticmethod):
+        function = function.func if type(function) is partial else function.__func__
+    return function if type(function) is FunctionType else None
 
 
-def _assigned(function: Any, cls: Any, seen: set[object]) -> Iterator[str]:
+def _assigned(function: Any, classes: list[type], seen: set[object]) -> Iterator[str]:
     """Yield the attributes that a function sets, itself or by the functions that it names."""
     if (function := _plain(function)) is None or function in seen or not is_own(function):
         return
     seen.add(function)
-    yield from (each.argval for each in dis.Bytecode(function) if each.opname == "STORE_ATTR")
-    for name in function.__code__.co_names:
-        if name in _SETTERS:
+    codes, named = [function.__code__], list[Any]()
+    for cell in function.__closure__ or ():
+        with contextlib.suppress(ValueError):  # it is empty
+            named.append(cell.cell_contents)
+    while codes:
+        code = codes.pop()
+        codes += filter(inspect.iscode, code.co_consts)
+        yield from (each.argval for each in dis.Bytecode(code) if each.opname == "STORE_ATTR")
+        if _SETTERS.intersection(code.co_names):
             yield _ANY
-        for names in function.__globals__, *map(vars, getattr(cls, "__mro__", ())):
-            if inspect.isfunction(found := names.get(name)) or type(found) in (
-                classmethod,
-                staticmethod,
-            ):
-                yield from _assigned(found, cls, seen)
+        for names in function.__globals__, *map(vars, classes):
+            named += map(names.get, code.co_names)
+    for each in named:
+        yield from _assigned(each, classes, seen)
 
 
-def _returns_its_argument(function: Any) -> bool:
-    if (function := _plain(function)) is None:
+def _returns_its_argument(validator: Any) -> bool:
+    if (function := _plain(validator)) is None:
         return False
-    names = function.__code__.co_varnames[: function.__code__.co_argcount]
-    for before, each in pairwise(dis.Bytecode(function)):
-        if each.opname.startswith("STORE_FAST") and {*names} & {*each.argrepr.split(", ")}:
+    code, position = function.__code__, len(validator.args) if type(validator) is partial else 0
+    position += inspect.ismethod(getattr(validator, "func", validator))
+    if position >= code.co_argcount:
+        return False
+    name = code.co_varnames[position]
+    for before, each in pairwise(dis.Bytecode(code)):
+        if ("STORE", name) in _accesses(each) or each.opname in ("STORE_SUBSCR", "STORE_SLICE"):
             return False
-        is_loaded = before.opname.startswith("LOAD_FAST") and before.argval in names
+        is_loaded = _accesses(before)[-1:] == [("LOAD", name)]
         if each.opname.startswith("RETURN_") and (each.is_jump_target or not is_loaded):
             return False
     return True
+
+
+def _accesses(instruction: dis.Instruction) -> list[tuple[str, Any]]:
+    """Return LOAD or STORE with each variable. From Python 3.13, an instruction may have two."""
+    names = instruction.argval if type(instruction.argval) is tuple else [instruction.argval]
+    return [*zip(_ACCESS.findall(instruction.opname), names, strict=False)]

@@ -80,7 +80,7 @@ def objects_in(value: Any, data: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
 def has_varying_defaults(cls: Any) -> bool:
     """Tell whether a model, or one within it, has a default factory other than a container."""
     containers = list, dict, set, tuple, frozenset
-    return any(each.get("default_factory", list) not in containers for each in _schemas(cls))
+    return any(each.get("default_factory", list) not in containers for each in schemas_in(cls))
 
 
 def is_own(function: Any) -> bool:
@@ -89,7 +89,8 @@ def is_own(function: Any) -> bool:
     return not module.startswith("pydantic.")
 
 
-def _schemas(cls: Any) -> Iterator[dict[str, Any]]:
+def schemas_in(cls: Any) -> Iterator[dict[str, Any]]:
+    """Yield all dicts in the core schema of a model."""
     pending = [cls.__pydantic_core_schema__]
     while pending:
         schema = pending.pop()

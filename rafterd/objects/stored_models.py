@@ -226,6 +226,8 @@ def _is_conversion(field: Any, value: Any, other: Any) -> bool:
     """Tell whether validation has only normalized a value: its type, or case and padding."""
     if type(value) is type(other) is str:
         return other.lower() in (value.lower(), value.strip().lower())
+    if type(value) is float and other is None:
+        return False  # JSON has null for NaN and infinity
     if type(value) is int and type(other) is float:
         return value == other
     return field.has_type(other) and not field.has_type(value)

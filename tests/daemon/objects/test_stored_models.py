@@ -1,7 +1,9 @@
 """A dict or queue stores a model as validated JSON, and reads it through the reader's model."""
 
 import enum
+import functools
 import hashlib
+import math
 import pickle
 import threading
 from datetime import UTC, date, datetime
@@ -289,6 +291,20 @@ def test_a_validator_refuses_only_where_it_accepts_what_was_read():
             stored(each)
 
 
+def unchanged(number):
+    return number
+
+
+@functools.wraps(unchanged)
+def negated(number):
+    return -abs(unchanged(number))
+
+
+def negated_in_place(numbers):
+    numbers[:] = [-abs(each) for each in numbers]
+    return numbers
+
+
 REWRITTEN = [
     (Annotated[int, Field(gt=0), AfterValidator(lambda n: -abs(n))], 5),
     (Annotated[float, Field(gt=0), AfterValidator(lambda n: round(n, 2))], 0.001),
@@ -297,6 +313,9 @@ REWRITTEN = [
     (Annotated[int, AfterValidator(lambda n: f"#{n}")], 5),
     (Annotated[str, AfterValidator(without_prefix)], "id-7"),
     (list[Annotated[str, AfterValidator(without_prefix)]], ["id-7"]),
+    (Annotated[int, Field(gt=0), AfterValidator(negated)], 5),
+    (Annotated[int, Field(gt=0), AfterValidator(lambda _, low=-1: low)], 5),
+    (Annotated[list[Annotated[int, Field(gt=0)]], AfterValidator(negated_in_place)], [5]),
 ]
 
 
@@ -332,6 +351,45 @@ def test_only_the_field_that_a_model_assigns_may_break_its_constraint():
             stored(model.model_copy(update={name: -1}))
 
 
+def test_a_field_may_be_assigned_by_a_closure_or_by_a_method_of_an_inner_model():
+    class Line(BaseModel):
+        cents: int = Field(gt=0)
+
+        def reverse(self):
+            self.cents = -abs(self.cents)
+            return self.cents
+
+    def settle(refund):
+        refund.total = sum(each.reverse() for each in refund.lines)
+
+    class Refund(BaseModel):
+        lines: list[Line]
+        total: int = Field(0, ge=0)
+
+        def model_post_init(self, _):
+            settle(self)
+
+    refund = Refund(lines=[Line(cents=5)])
+    assert stored(stored(refund)) == refund
+
+
+@pytest.mark.parametrize("edit", [{"home": {"floor": 2}}, {"pair": (1,)}, {"rate": -math.inf}])
+@pytest.mark.filterwarnings("ignore:Pydantic serializer")
+def test_a_missing_part_or_a_value_that_json_lacks_hides_no_error(edit):
+    class Mixed(BaseModel):
+        home: Address = Address(city="a")
+        pair: tuple[int, int] = ()  # pydantic checks no default
+        rate: Annotated[float, Field(ge=0)] | None = math.nan
+
+    for model in Mixed(), stored(Mixed()):
+        with pytest.raises(InvalidArgument, match=next(iter(edit))):
+            stored(model.model_copy(update=edit))
+
+
+def test_an_optional_nan_does_not_become_none():
+    assert math.isnan(stored(create_model("Reading", x=(float | None, ...))(x=math.nan)).x)
+
+
 def test_an_assignment_that_pydantic_has_validated_is_accepted():
     cls = create_model("Price", __config__={"validate_assignment": True}, net=(REWRITTEN[1][0], 1))
     price = stored(cls(net=2))
@@ -339,12 +397,26 @@ def test_an_assignment_that_pydantic_has_validated_is_accepted():
     assert stored(price).net == 0
 
 
-def test_a_validator_that_only_checks_excuses_nothing():
-    def even(number):
-        if number % 2:
-            raise ValueError("it is odd")
-        return number
+def even_by_condition(number):
+    if number % 2:
+        raise ValueError("it is odd")
+    return number
 
+
+def even_by_generator(number):
+    if any(number % each for each in (1, 2)):
+        raise ValueError("it is odd")
+    return number
+
+
+def even_by_local(number):
+    if (half := number // 2) != number - half:
+        raise ValueError("it is odd")
+    return number
+
+
+@pytest.mark.parametrize("even", [even_by_condition, even_by_generator, even_by_local])
+def test_a_validator_that_only_checks_excuses_nothing(even):
     cls = create_model("Even", n=(Annotated[int, Field(ge=0), AfterValidator(even)] | None, None))
     for model, number in (cls(), -2), (stored(cls()), 1):
         with pytest.raises(InvalidArgument):
