@@ -74,6 +74,10 @@ def test_a_held_cluster_says_how_to_finalize_and_then_has_all_commands(tmp_path:
                 with pytest.raises(redis.ResponseError, match=f"is held until you run {ADVICE}"):
                     client.execute_command(*line.split())
             client.execute_command("ACL", "SETUSER", "u", "+BF.ADD", "+@bloom")  # as in 0.6.0
+            with pytest.raises(redis.ResponseError, match="Unknown"):
+                client.eval("return redis.call('RAFTER.FINALIZE')", 0)
+            client.execute_command("ACL SETUSER", "app", "+@all", "-@admin")
+            assert b"no permissions" in client.acl_dryrun("app", "RAFTER.FINALIZE")
             report = cli(cluster, "status")
             assert report.returncode == 0
             assert f"held at {PREVIOUS} by node 1".encode() in report.stdout

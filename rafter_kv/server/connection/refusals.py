@@ -92,7 +92,7 @@ def refuse_above_level(
 
     Commands wait in the same way while the node does not know the cluster's users.
     """
-    clients = front_end.clients
+    clients, cluster_level = front_end.clients, front_end.feature_level
     for position, command in enumerate(commands):
         route = valid_route(command)
         if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route.spec):
@@ -101,7 +101,7 @@ def refuse_above_level(
             commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
             continue
         level = 0 if route is None else route.spec.needed_level(command)
-        if level <= front_end.feature_level:
+        if level <= cluster_level:
             continue
         if may_wait and not front_end.nodes_below(level):
             return take_from(commands, position)

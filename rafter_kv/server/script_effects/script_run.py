@@ -410,9 +410,8 @@ class ScriptRun(ScriptCalls):
     def _held_error(self, spec: CommandSpec, command: list[bytes]) -> str:
         """Return the error for a command above the cluster's level, if that level is held."""
         front_end = self._environment.front_end
-        if not front_end.is_upgrade_held:
-            return ""
-        return level_refusal(command, spec.needed_level(command), front_end)
+        level = spec.needed_level(command) if front_end.is_upgrade_held else 0
+        return level_refusal(command, level, front_end) if level > front_end.feature_level else ""
 
     def _needs_newer_level(self, spec: CommandSpec, command: list[bytes]) -> bool:
         level = spec.needed_level(command)
