@@ -28,6 +28,7 @@ from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_kv.server.front_end.turns import Turns
 from rafterd.boot import ShardBoot
+from rafterd.cluster_map.places import Places
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.multiraft.admin import AdminMessage, Handlers
@@ -153,6 +154,7 @@ class SentinelService:
         host: KvHost,
         front: ClientFront,
         leaders: LeaderExchange | None,
+        places: Places,
         now_seconds: Callable[[], float],
     ) -> None:
         config, client = boot.config, boot.config.client
@@ -160,6 +162,7 @@ class SentinelService:
         self._host = host
         self._front = front
         self._leaders = leaders
+        self._places = places
         self._now_seconds = now_seconds
         run_id = shard_identity(config.cluster_id, self._node, 0).decode()
         self._address = SentinelNode(
@@ -252,12 +255,16 @@ class SentinelService:
         return is_alone or self._missing_polls > _MISSING_TIMEOUTS * self._silent_polls_max
 
     def _misses_leader(self, reached: set[int]) -> bool:
-        """Return whether the nodes within reach follow a leader that is out of reach."""
+        """Return whether the nodes within reach follow a leader that is out of reach.
+
+        Groups whose replicas are moving do not count: a learner names a dead leader forever.
+        """
         host, shared = self._host, self._shared
         if self._leaders is None or reached.issuperset(host.registry.nodes()):
             return False
         local = {*shared.local_groups()}
-        for group in self._front.groups[:_GROUPS_MAX]:
+        moving = {placement.group for placement in self._places.unsettled}
+        for group in {*self._front.groups[:_GROUPS_MAX]} - moving:
             leader = self._leaders.leader_known_to(reached, group)
             if leader and leader not in reached and not shared.route(group)[0]:
                 # `reached` tells only about shard 0, which may be restarting.

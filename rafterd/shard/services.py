@@ -137,7 +137,9 @@ class ShardServices:
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._status.sharding_decisions = self._sharding.decisions
-        self._sentinel = SentinelService(boot, self.host, self.front, self._leaders, loop.time)
+        self._sentinel = SentinelService(
+            boot, self.host, self.front, self._leaders, places, loop.time
+        )
         self._listeners = ClientListeners(
             boot, self.front, loop, environment, self._sentinel.port.connect
         )

@@ -1,13 +1,15 @@
 """The clients of a node that has lost contact with the others."""
 
+import re
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
 from rafter_kv.client import Client, Endpoint, Unavailable
 from tests.cluster.kit import HOST, running_cluster
 from tests.faults.cluster import cluster_behind_proxies
-from tests.faults.proxy import CUT
+from tests.faults.proxy import CUT, Faults
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
@@ -106,3 +108,25 @@ def test_a_node_that_misses_the_leader_is_not_ready_and_disconnects_its_clients(
         wait_for(lambda: all(node.is_ready() for node in cluster), "all are ready again", 60)
         network.cut_off(empty)
         wait_for(lambda: "it is cut off" in cluster[empty].http("/readyz")[1], "not ready", 60)
+
+
+@pytest.mark.long
+def test_a_group_that_loses_its_quorum_during_a_move_cuts_no_node_off(tmp_path):
+    extra = {"raft": "election_timeout_ticks = 20"}
+    with cluster_behind_proxies(tmp_path, 4, groups=2, replication=1, extra=extra) as running:
+        cluster, network = running
+        lost, other = (wait_for(partial(cluster.leader_of, group)) for group in (1, 2))
+        spare = [cluster[node] for node in cluster.nodes.keys() - {lost, other}]
+        for node in spare:  # the new replica stays a learner for some round trips
+            network.to[node.node][0].set(Faults(delay_seconds=0.7), node=lost)
+        with RawClient(cluster[other].client_port, 60) as operator:
+            assert not operator.command(b"RAFTER.NODE", b"DRAIN", b"%d" % lost).startswith(b"-")
+        knows = re.compile("group_1 (ok|failed: it is catching up)").search
+        learners = wait_for(
+            lambda: [node for node in spare if knows(node.http("/readyz?verbose")[1])], "a move", 60
+        )
+        cluster[lost].kill()
+        (bystander,) = (node for node in spare if node not in learners)
+        with RawClient(bystander.client_port, 60) as client:
+            assert client.command(b"BLPOP", b"a", b"15") == b"*-1\r\n"  # a key of group 2
+            assert bystander.is_ready()
