@@ -6,11 +6,12 @@ import os
 import resource
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from rafter_kv.data.state import giving_way
 from rafterd.multiraft.snapshot.taker import rest_beside_loop
+from rafterd.shard.free_blocks import releasing
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
 """Keeps garbage collections short, and leaves the oldest generation to `CycleCollector`.
@@ -39,6 +40,7 @@ BURST_BYTES: Final = 32 << 20
 """After this much is freed, more may follow, so the next trim runs early."""
 INTERVAL_SECONDS: Final = 1.0
 INTERVAL_SECONDS_MAX: Final = 30.0
+_TURN_SECONDS: Final = 0.005
 _TIME_SHARE: Final = 100
 """Regular trims take at most 1/N of the time."""
 
@@ -88,8 +90,8 @@ class HeapTrimmer:
     """Returns freed memory to the system. `excess_bytes` is resident memory beyond the known data.
 
     glibc keeps free memory inside its heap, where Python's small objects cannot use it. Returning
-    it blocks allocations for about 0.1 ms per MiB, so that is done early and often, within a time
-    budget.
+    it blocks allocations, so that is done early and often, within a time budget. Large blocks go
+    first, over several loop iterations.
     """
 
     def __init__(
@@ -103,10 +105,13 @@ class HeapTrimmer:
         self._now_seconds = now_seconds
         self._left_bytes = 0
         self._trimmed_seconds = self._budget_seconds = self._interval_seconds = 0.0
+        self._is_trimming = False
 
-    def poll(self) -> None:
+    def poll(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
         """Trim if that is due. Call it ten times a second."""
         before, began = self._excess_bytes(), self._now_seconds()
+        if self._is_trimming:
+            return
         self._left_bytes = min(self._left_bytes, before)
         added = before - self._left_bytes
         if added >= EXCESS_BYTES_MIN:
@@ -114,10 +119,25 @@ class HeapTrimmer:
         due_seconds = self._trimmed_seconds + max(self._interval_seconds, self._budget_seconds)
         if before < EXCESS_BYTES_MIN or (began < due_seconds and added < BURST_BYTES):
             return
+        self._advance(self._trimming(before, added), call_soon)
+
+    def _advance(
+        self, turns: Iterator[bool], call_soon: Callable[[Callable[[], None]], object]
+    ) -> None:
+        self._is_trimming = next(turns, False)
+        if self._is_trimming:
+            call_soon(lambda: self._advance(turns, call_soon))
+
+    def _trimming(self, before: int, added: int) -> Iterator[bool]:
+        began, spent_seconds = self._now_seconds(), 0.0
+        for _ in releasing() if before >= 2 * BURST_BYTES else ():
+            if (turn_seconds := self._now_seconds() - began) >= _TURN_SECONDS:
+                yield True
+                began, spent_seconds = self._now_seconds(), spent_seconds + turn_seconds
         self._trim()
         self._left_bytes, self._trimmed_seconds = self._excess_bytes(), self._now_seconds()
         released = before - self._left_bytes
-        self._budget_seconds = _TIME_SHARE * (self._trimmed_seconds - began)
+        self._budget_seconds = _TIME_SHARE * (spent_seconds + self._trimmed_seconds - began)
         if max(added, released) >= BURST_BYTES:
             self._interval_seconds = self._budget_seconds = 0.0
         elif released >= EXCESS_BYTES_MIN:

@@ -145,7 +145,7 @@ class ShardMain:
             self._counters[Counter.HEARTBEAT] += 1
             self._services.keep_time()
             if not self._services.is_idle() or is_slow_due:
-                self._metrics.trim_heap()
+                self._metrics.trim_heap(self._loop.call_soon)
                 self._services.advance_members()
                 self._services.publish()
                 if self._is_started:

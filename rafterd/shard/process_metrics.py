@@ -3,6 +3,7 @@
 import os
 import resource
 import time
+from collections.abc import Callable
 
 from rafter_transport.exchanger import Exchanger
 from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
@@ -36,9 +37,9 @@ class ProcessMetrics:
         """Return the size of the address space."""
         return int(os.pread(self._memory_file, 256, 0).split()[0]) * PAGE_BYTES
 
-    def trim_heap(self) -> None:
+    def trim_heap(self, call_soon: Callable[[Callable[[], None]], object]) -> None:
         """Return freed memory to the system if that is due, and do `publish_memory`."""
-        self._heap.poll()
+        self._heap.poll(call_soon)
 
     def _excess_bytes(self) -> int:
         self.publish_memory()
