@@ -18,6 +18,7 @@ from tests.sim.plans import (
     quick,
     small,
     with_checks,
+    with_filters,
     with_leases,
     with_migrations,
     with_moves,
@@ -44,6 +45,7 @@ from tests.sim.simulation import Simulation
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
 @click.option("--searches", is_flag=True, help="All of them with clients that search.")
+@click.option("--filters", is_flag=True, help="All of them with Bloom filters.")
 @click.option("--readers", is_flag=True, help="All of them with cross-group reads that gather.")
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
@@ -66,6 +68,7 @@ def main(
     moves: bool,
     transactions: bool,
     searches: bool,
+    filters: bool,
     readers: bool,
     migrations: bool,
     repairs: bool,
@@ -86,6 +89,7 @@ def main(
         (with_moves, moves),
         (functools.partial(with_migrations, has_moves=moves), migrations),
         (with_searches, searches),
+        (with_filters, filters),
         (with_readers, readers),
         (quick, is_quick and not (moves or migrations)),  # which have few operations anyway
     )

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Any, NamedTuple
 
 from tests.linear.marks import READS
 
 COUNTERS = ("counter", "hash")
 """The kinds of keys whose values are numbers."""
+FILTER_ITEMS = tuple(b"a%02d" % number for number in range(12))
 
 
 class Intent(NamedTuple):
@@ -33,6 +35,10 @@ class Intent(NamedTuple):
         match self.kind:
             case "write" | "write_many" | "push" | "put":
                 return None
+            case "add_member" if isinstance(reply, list):
+                return bool(reply[0])
+            case "read_all" if self.key.startswith("filter"):
+                return tuple(compress(FILTER_ITEMS, reply))
             case "delete" | "add_member" | "remove_member" | "has_member":
                 return bool(reply)
             case "set_if_absent":

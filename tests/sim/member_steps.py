@@ -1,4 +1,4 @@
-"""Simulated client operations on lists, sets, hashes and JSON documents.
+"""Simulated client operations on lists, sets, hashes, JSON documents and Bloom filters.
 
 Further commands of all types have unchecked replies. They exercise the comparison of replicas and
 snapshots.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from tests.sim.intents import Intent
+from tests.sim.intents import FILTER_ITEMS, Intent
 
 MEMBERS = (b"a", b"b", b"c", b"d")
 ELEMENTS_MAX = 12
@@ -73,6 +73,24 @@ def document_step(draw: random.Random, key: str, name: bytes, value: bytes) -> I
 
 def read_document(key: str, name: bytes) -> Intent:
     return Intent(key, "read", (), (b"JSON.GET", name))
+
+
+def filter_step(draw: random.Random, key: str, name: bytes, _value: bytes) -> Intent:
+    """Use a filter as a set that only grows: at this error rate, its items do not collide.
+
+    With its second layer, it outgrows its packed form and its first block.
+    """
+    luck, item = draw.random(), draw.choice(FILTER_ITEMS)
+    if luck < 0.2:
+        return read_filter(key, name)
+    if luck < 0.4:
+        return Intent(key, "has_member", (item,), (b"BF.EXISTS", name, item))
+    sizes = b"CAPACITY 3 ERROR 1e-12 EXPANSION 400"
+    return Intent(key, "add_member", (item,), (b"BF.INSERT", name, *sizes.split(), b"ITEMS", item))
+
+
+def read_filter(key: str, name: bytes) -> Intent:
+    return Intent(key, "read_all", (), (b"BF.MEXISTS", name, *FILTER_ITEMS))
 
 
 # ---- commands whose answers nobody judges --------------------------------------------------------

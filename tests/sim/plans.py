@@ -81,6 +81,8 @@ class Plan:
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
     has_searches: bool = False
     """Whether further clients change documents and search them."""
+    has_filters: bool = False
+    """Whether most keys are Bloom filters."""
     has_readers: bool = False
     """Whether a crowd on one node reads keys of several groups, while another client sets them."""
     has_observers: bool = False
@@ -149,6 +151,7 @@ class Plan:
             f"{', moves' if self.has_moves else ''}"
             f"{', migrations' if self.has_migrations else ''}"
             f"{', searches' if self.has_searches else ''}"
+            f"{', filters' if self.has_filters else ''}"
             f"{', readers' if self.has_readers else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
@@ -183,6 +186,11 @@ def light(plan: Plan, groups: int, operations: int) -> Plan:
         depth=1, clients=10, fault_interval_seconds=0.2, databases=1, starts_old=False,
         has_rests=False, has_moves=False, has_transactions=False,
     )  # fmt: skip
+
+
+def with_filters(plan: Plan) -> Plan:
+    """Return a plan whose clients mostly use Bloom filters."""
+    return dataclasses.replace(plan, has_filters=True, starts_old=False)
 
 
 def with_shape(plan: Plan, nodes: int | None, groups: int | None) -> Plan:

@@ -44,8 +44,8 @@ from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
+from tests.sim.workload import FILTER_KINDS, OLD_KINDS, Workload
 from tests.sim.workload import KINDS as KEY_KINDS
-from tests.sim.workload import OLD_KINDS, Workload
 
 CLIENT_HOST = "127.0.2.1"
 LEADER_TIMEOUTS = 10
@@ -69,6 +69,7 @@ MODELS: dict[str, Model] = {
     "set": MemberSet(),
     "hash": Counter(),
     "document": Register(),
+    "filter": MemberSet(),
     "pool": Pool(),
     "spread": Batch(),
     "json_spread": Batch(),
@@ -139,7 +140,7 @@ class Cluster:
             self.world.draw,
             max(plan.groups, GROUPS_MAX) if plan.has_migrations else plan.groups,
             self.plan.clients * self.plan.depth,
-            OLD_KINDS if self.plan.starts_old else KEY_KINDS,
+            OLD_KINDS if self.plan.starts_old else FILTER_KINDS if plan.has_filters else KEY_KINDS,
             self.plan.databases,
             has_scripts=plan.has_transactions,
         )

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import random
 from collections import Counter as Tally
+from itertools import combinations
 
+from rafter_kv.data.bloom_shape import new_shape
+from rafter_kv.data.values.bloom_filter import BloomFilter
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.linear.history import Operation, Outcome
+from tests.sim.intents import FILTER_ITEMS
 from tests.sim.simulation import MODELS
 from tests.sim.workload import OPERATIONS_PER_KEY_MAX, Workload
 
@@ -70,6 +74,13 @@ def test_every_key_is_read_back_and_every_group_probed() -> None:
         key for key, kind, _ in intents if kind is not None
     }
     assert {workload.group_of(probe) for probe in workload.probes()} == set(range(1, GROUPS + 1))
+
+
+def test_the_smallest_layer_of_a_filter_has_no_false_positives() -> None:
+    for items in combinations(FILTER_ITEMS, 3):
+        value = BloomFilter(new_shape(1e-12, 3, 400, True))
+        assert all(map(value.add, items))
+        assert tuple(filter(value.has, FILTER_ITEMS)) == items
 
 
 def test_a_mismatched_echo_is_reported() -> None:

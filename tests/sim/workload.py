@@ -14,17 +14,20 @@ OPERATIONS_PER_KEY_MAX = 200
 OLD_KINDS = ("register", "register", "register", "counter", "list", "batch")
 """What nodes of feature level 0 have. So often is each drawn."""
 KINDS = (*OLD_KINDS, "queue", "set", "hash", "document", "pool", "others")
+FILTER_KINDS = ("filter", "filter", "filter", "register", "pool")
 STEPS: dict[str, Callable[[random.Random, str, bytes, bytes], Intent]] = {
     "queue": member_steps.queue_step,
     "set": member_steps.set_step,
     "hash": member_steps.hash_step,
     "document": member_steps.document_step,
+    "filter": member_steps.filter_step,
 }
 READS: dict[str, Callable[[str, bytes], Intent]] = {
     "queue": member_steps.read_queue,
     "set": member_steps.read_set,
     "hash": member_steps.read_hash,
     "document": member_steps.read_document,
+    "filter": member_steps.read_filter,
 }
 KEY_CONCURRENCY = 16
 READERS = 3
