@@ -9,6 +9,10 @@ from typing import Any
 import pytest
 import redis
 
+from rafter_kv.data.bloom_shape import new_shape
+from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump
+from rafter_kv.data.rdb.values import BloomData
+from rafter_kv.tools.importing.key_copies import value_of
 from tests.cluster.backups import cli
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.releases import RELEASES, packages_of
@@ -134,7 +138,39 @@ def test_a_live_import_copies_filters_and_repairs_one_that_differs(
 
 
 @pytest.mark.long
-def test_a_live_import_can_still_skip_filters_below_their_level(
+def test_a_live_import_compares_and_repairs_filters_that_exceed_a_frame(
+    client: Any, source: RealRedis, tmp_path: Path
+) -> None:
+    client.bf().insert("a", ["old"], 13_000_000)
+    for key in "ab":  # one of them is in another shard than the connection
+        ask(source, "RESTORE", key, LATER_MS, client.dump("a"), "ABSTTL", "REPLACE")
+    extra = {
+        "client": f"value_bytes_max = {4 << 20}\nquery_buffer_bytes_max = {8 << 20}",
+        "peer": f"frame_bytes_max = {17 << 20}",
+    }
+    log = tmp_path / "log"
+    with (
+        running_cluster(tmp_path / "cluster", 1, shards=2, groups=2, extra=extra) as target,
+        following(target.endpoints, f"redis://{HOST}:{source.port}", log),
+    ):
+        ask(source, "BF.ADD", "a", "only counted")
+    assert " 1 copied again; finished" in log.read_text()
+
+
+@pytest.mark.long
+def test_a_live_import_reads_a_filter_that_inflates_beyond_the_limit_of_restore(
+    source: RealRedis,
+) -> None:
+    shape = new_shape(0.01, 200_000_000, 2, True)
+    assert shape.size_bytes > INFLATED_BYTES_MAX
+    value = BloomData(shape.header(), 0, bytes(shape.size_bytes))
+    ask(source, "RESTORE", "a", 0, dump(value), "REPLACE")
+    is_equal = value_of(ask(source, "DUMP", "a")) == value
+    assert is_equal
+
+
+@pytest.mark.long
+def test_an_import_can_still_skip_filters_below_their_level(
     source: RealRedis, tmp_path: Path
 ) -> None:
     old, log = Cluster(tmp_path / "cluster", 1, groups=1), tmp_path / "log"
@@ -144,9 +180,16 @@ def test_a_live_import_can_still_skip_filters_below_their_level(
         wait_for(lambda: old[1].has_all_commands(6))
         with following(old.endpoints, f"redis://{HOST}:{source.port}", log, "--skip-unsupported"):
             ask(source, "BF.ADD", "a", "new")
+        ask(source, "SET", "plain", 1)
+        ask(source, "SAVE")
+        file = str(tmp_path / "dump.rdb")
+        skipping, strict = cli(old, "import", "--skip-unsupported", file), cli(old, "import", file)
     finally:
         old.stop()
     assert "were left out" in log.read_text()
+    assert (skipping.returncode, strict.returncode) == (0, 1), skipping.stderr
+    assert b"1 keys imported" in skipping.stdout
+    assert b"2 Bloom filters were left out" in skipping.stderr
 
 
 def test_only_a_new_item_aborts_a_watching_transaction(client: Any) -> None:

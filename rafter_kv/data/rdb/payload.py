@@ -140,13 +140,13 @@ def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, b
     return (yield from joining(chunks))
 
 
-def load(payload: bytes) -> Value:
+def load(payload: bytes, inflated_bytes_max: int = INFLATED_BYTES_MAX) -> Value:
     """Return the value of a payload of Redis or Valkey. An empty collection is refused.
 
     Raises FooterError, or RdbError for a checksum that is right on data that are not.
     """
     _check_version(payload)
-    value = next(_read(payload, crc64(payload[:-8]), sys.maxsize))
+    value = next(_read(payload, crc64(payload[:-8]), sys.maxsize, inflated_bytes_max))
     if is_empty(value):
         raise RdbError("it has no members")
     return value
@@ -177,7 +177,7 @@ def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iter
     for begin in range(0, len(checked), _CHECKED_BYTES):
         checksum = crc64(checked[begin : begin + _CHECKED_BYTES], checksum)
         yield STEPS_PER_SLICE
-    return _read(payload, checksum, part_bytes)
+    return _read(payload, checksum, part_bytes, INFLATED_BYTES_MAX)
 
 
 def _check_version(payload: bytes) -> None:
@@ -187,15 +187,17 @@ def _check_version(payload: bytes) -> None:
         raise FooterError("it is of a newer version")
 
 
-def _body(payload: bytes, checksum: int) -> Source:
+def _body(payload: bytes, checksum: int, inflated_bytes_max: int = INFLATED_BYTES_MAX) -> Source:
     if checksum != int.from_bytes(payload[-8:], "little"):
         raise FooterError("its checksum is wrong")
     body_bytes = len(payload) - _FOOTER_BYTES
-    return Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)
+    return Source(payload, size_bytes=body_bytes, inflated_bytes_max=inflated_bytes_max)
 
 
-def _read(payload: bytes, checksum: int, part_bytes: int) -> Iterator[Value]:
-    source, version = _body(payload, checksum), version_of(payload)
+def _read(
+    payload: bytes, checksum: int, part_bytes: int, inflated_bytes_max: int
+) -> Iterator[Value]:
+    source, version = _body(payload, checksum, inflated_bytes_max), version_of(payload)
     kind = source.take_byte()
     if kind > ValueType.STREAM_3 and version <= REDIS_7_2:
         raise RdbError(unread_kind(kind))

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Final, Self
 
@@ -17,7 +17,15 @@ from rafter_kv.client.connection import RafterError
 from rafter_kv.client.url import Servers
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.rdb.errors import RdbError
-from rafter_kv.data.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
+from rafter_kv.data.rdb.file_reader import (
+    COMMANDS,
+    FUNCTIONS,
+    MODULE_KEYS,
+    NAMED_KEYS_MAX,
+    Entry,
+    RdbFile,
+)
+from rafter_kv.data.rdb.values import BloomData
 from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -36,6 +44,7 @@ from rafter_kv.tools.importing.import_check import (
     unsupported_text,
 )
 from rafter_kv.tools.importing.importer import ImportCounts, Importer, load_libraries
+from rafter_kv.tools.importing.key_copies import has_filters
 
 _DATABASE: Final = click.IntRange(0, (1 << 31) - 1)
 _NOT_LOCAL: Final = "the commands of an append-only file are read only from a named local file"
@@ -186,6 +195,13 @@ def _import(
             report.libraries += load_libraries(connect, dump.libraries, replace=replace)
         dump.libraries.clear()
 
+    @cache
+    def skips_filters() -> bool:
+        if connect is None or not may_skip:
+            return False
+        with connect(0) as target:
+            return not has_filters(target)
+
     with ExitStack() as files, receiver:
         try:
             dump, size_bytes, is_checked = _open_dump(name, choice, files, may_skip or dry_run)
@@ -194,7 +210,9 @@ def _import(
         check = files.enter_context(eviction_check(connect))
         try:
             with shown_progress(report.name, size_bytes) as progress:
-                _read(dump, choice, receiver, check, take_libraries, progress, report)
+                _read(
+                    dump, choice, receiver, check, take_libraries, skips_filters, progress, report
+                )
                 receiver.finish()
         except RafterError:
             if report.outcome.imported:
@@ -258,6 +276,7 @@ class _Report:
     name: str
     outcome: ImportCounts
     expired: int = 0
+    skipped_filters: int = 0
     libraries: int = 0
     passed_over: Mapping[str, int] = field(default_factory=dict)
     fault: str = ""
@@ -285,6 +304,11 @@ class _Report:
             complain(f"{outcome.existing:,} existing keys were kept; --replace overwrites them")
         if self.expired:
             complain(f"{self.expired:,} keys have expired")
+        if self.skipped_filters:
+            complain(
+                f"{self.skipped_filters:,} Bloom filters were left out; finalize the cluster's "
+                "upgrade, and run the import again"
+            )
         if self.libraries:
             complain(f"{self.libraries:,} function libraries loaded")
         for key, reason in outcome.failures:
@@ -302,6 +326,7 @@ def _read(
     receiver: Importer | _DryRun,
     check: EvictionCheck,
     take_libraries: Callable[[Dump], None],
+    skips_filters: Callable[[], bool],
     progress: Progress,
     report: _Report,
 ) -> None:
@@ -315,6 +340,11 @@ def _read(
             progress(keys, file.offset)
             if entry.expires_ms is not None and entry.expires_ms <= now_ms:
                 report.expired += 1
+            elif isinstance(entry.value, BloomData) and skips_filters():
+                file.passed_over[MODULE_KEYS] += 1
+                report.skipped_filters += 1
+                if report.skipped_filters <= NAMED_KEYS_MAX:
+                    complain(f"not imported: {escaped(entry.key)}")
             else:
                 receiver.add(entry, database)
                 check.add(entry, database)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Final
@@ -19,11 +18,8 @@ from typing import Final
 from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
-from rafter_kv.data.rdb.bloom_filters import read_layers
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.modules import BLOOM_TYPE, JSON_TYPE, module_type_of
-from rafter_kv.data.rdb.payload import load
-from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.tools.importing.eviction_check import (
     KeysMissing,
@@ -47,8 +43,11 @@ from rafter_kv.tools.importing.key_copies import (
     are_equal,
     ask,
     expiry_command,
+    filter_bytes,
+    has_filters,
     read_source,
     read_target,
+    value_of,
 )
 from rafter_kv.tools.importing.propagated import (
     drops_documents,
@@ -212,7 +211,7 @@ class Follower:
 
     @cached_property
     def _has_filters(self) -> bool:
-        return b"module:name=bf," in ask(self._target, [b"INFO", b"modules"])[0]
+        return has_filters(self._target)
 
     def _all_keys(self) -> Iterator[tuple[int, bytes]]:
         """Yield the keys of the source, and those that only the target has."""
@@ -250,8 +249,9 @@ class Follower:
         """Yield each key with its original and its copy, at the same point of the stream."""
         while keys:
             originals = self._read_and_reach(database, keys[: self._page_keys])
-            read, keys = keys[: len(originals)], keys[len(originals) :]
-            yield from zip(read, originals, read_target(self._target, database, read), strict=True)
+            read, keys = dict(zip(keys, originals, strict=False)), keys[len(originals) :]
+            copies = read_target(self._target, database, read)
+            yield from ((key, original, copies[key]) for key, original in read.items())
 
     def _read_and_reach(self, database: int, keys: list[bytes]) -> list[Copy]:
         """Call `read_source`, and bring the target to the same point of the stream."""
@@ -280,7 +280,7 @@ class Follower:
         try:
             if are_equal(original, copy, int(time.time() * 1000)):
                 return ""
-            values = [] if original.payload is None else [load(original.payload)]
+            values = [] if original.payload is None else [value_of(original.payload)]
         except RdbError as error:
             return str(error)
         # A half-loaded filter would deny items that it has.
@@ -292,7 +292,7 @@ class Follower:
         for batch in batches(chain([[b"DEL", *dict.fromkeys([key, name])]], making, ending)):
             if errors := self._writer.write([(database, command) for command in batch]):
                 return errors[0]
-        (copy,) = read_target(self._target, database, [key])
+        copy = read_target(self._target, database, {key: original})[key]
         if not are_equal(original, copy, int(time.time() * 1000)):
             return "it still differs after it was copied again"
         self.repaired += 1
@@ -301,10 +301,8 @@ class Follower:
     def _is_unsupported(self, payload: bytes | None) -> bool:
         if not payload or module_type_of(payload) == JSON_TYPE:
             return False
-        if module_type_of(payload) == BLOOM_TYPE and self._has_filters:
-            with suppress(RdbError):
-                read_layers(Source(payload[1:]))
-                return False
+        if filter_bytes(payload) and self._has_filters:
+            return False
         return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
 
 

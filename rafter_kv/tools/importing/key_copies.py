@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
-from rafter_kv.data.rdb.modules import is_binary_document
+from rafter_kv.data.bloom_shape import FILTER_BYTES_MAX
+from rafter_kv.data.rdb.bloom_filters import read_layers
+from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.data.rdb.modules import BLOOM_TYPE, is_binary_document, module_type_of
 from rafter_kv.data.rdb.payload import dump, load
-from rafter_kv.data.rdb.values import JsonData
+from rafter_kv.data.rdb.source import Source
+from rafter_kv.data.rdb.values import BloomData, JsonData, Value
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.all_groups import milliseconds
 from rafter_kv.tools.importing.exact_writer import checked, patiently
@@ -21,6 +26,7 @@ TOLERANCE_MS: Final = 1000
 """Deadlines may differ by this much, and what expires this soon counts as gone."""
 _POSITION: Final = (b"INFO", b"replication")
 _READS_MAX: Final = 10
+_DUMPED_FILTER_BYTES_MAX: Final = 1 << 20
 
 
 class Copy(NamedTuple):
@@ -110,9 +116,55 @@ def _read_between_writes(
         keys = keys[: len(keys) // 2]
 
 
-def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Copy]:
-    """Read keys from the target. They must not be written meanwhile."""
-    return _copies(ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:], 0)
+def read_target(
+    client: Client, database: int, originals: Mapping[bytes, Copy]
+) -> dict[bytes, Copy]:
+    """Read the target's copies of keys. They must not be written meanwhile."""
+    copies = {
+        key: copy
+        for key, original in originals.items()
+        if filter_bytes(original.payload) > _DUMPED_FILTER_BYTES_MAX
+        and (copy := _read_filter(client, database, key))
+    }
+    keys = [key for key in originals if key not in copies]
+    replies = ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:]
+    return copies | dict(zip(keys, _copies(replies, 0), strict=True))
+
+
+def _read_filter(client: Client, database: int, key: bytes) -> Copy | None:
+    """Read a Bloom filter in chunks, as it may not fit in a reply; None if the key has none."""
+    select: Command = [b"SELECT", database]
+    cursor, chunks = 0, list[bytes]()
+    try:
+        while cursor or not chunks:
+            cursor, chunk = ask(client, select, [b"BF.SCANDUMP", key, cursor])[1]
+            chunks.append(chunk)
+    except ServerError:
+        return None  # DUMP tells what it has instead, or reports the error
+    value = BloomData(chunks[0], 0, b"".join(chunks[1:]))
+    chunks.clear()
+    return _copies([dump(value), ask(client, select, [b"PEXPIRETIME", key])[1]], 0)[0]
+
+
+def filter_bytes(payload: bytes | None) -> int:
+    """Return the size of the Bloom filter in a payload, or 0 if it has none that rafter reads."""
+    if payload and module_type_of(payload) == BLOOM_TYPE:
+        source = Source(payload)
+        source.take_byte()
+        with suppress(RdbError):
+            return read_layers(source)[0].size_bytes
+    return 0
+
+
+def value_of(payload: bytes) -> Value:
+    """Like `load`, but a Bloom filter may be larger than RESTORE allows. Raises RdbError."""
+    is_filter = module_type_of(payload) == BLOOM_TYPE
+    return load(payload, FILTER_BYTES_MAX) if is_filter else load(payload)
+
+
+def has_filters(client: Client) -> bool:
+    """Return whether the feature level of a cluster has Bloom filters."""
+    return any(each[b"name"] == b"bf" for each in ask(client, [b"HELLO"])[0][b"modules"])
 
 
 def _reads(keys: Sequence[bytes], expiry: bytes, documents: Container[bytes] = ()) -> list[Command]:
@@ -141,7 +193,7 @@ def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
 def _content(copy: Copy, at_ms: int) -> object:
     if copy.payload is None or (copy.expires_ms is not None and copy.expires_ms <= at_ms):
         return None
-    value = load(copy.payload)
+    value = value_of(copy.payload)
     data_type = BY_CLASS[type(value)]
     records = {*map(msgspec.msgpack.encode, data_type.content(iter([value]), at_ms))}
     return (data_type.name, records) if records else None
