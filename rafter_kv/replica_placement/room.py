@@ -16,6 +16,9 @@ FILL_MAX: Final = 0.9
 """Moves leave the rest of a node's limit to the writes of clients."""
 SHORT: Final = 0.75
 """A node with this fill is short of memory, and passes data on to emptier nodes."""
+EARLY: Final = 1 / 3
+"""From this fill on, a node is also short if the expected growth takes it to SHORT.
+Beyond it, migrations need more and more steps: nodes that keep the data hold it twice meanwhile."""
 MARGIN: Final = 1.25
 """An optional move stays this factor away from making a node short, so that it is not undone."""
 GAP: Final = 0.05
@@ -48,6 +51,8 @@ class Room:
         self.spaces = spaces
         self.sizes: dict[int, int] = {}
         self.members: dict[int, Sequence[int]] = {}
+        self.growth = 1.0
+        """The factor by which the data is expected to grow soon."""
         self.is_migrating = False
         self.has_refused = False
         """Whether a replica did not fit, so that a later plan may find more moves."""
@@ -145,12 +150,12 @@ class Room:
         return False
 
     def is_short(self, node: int) -> bool:
-        """Return whether a node lacks memory."""
-        return self.fill(node) >= SHORT
+        """Return whether a node lacks memory, or soon will."""
+        return self.fill(node) >= self._short_fill
 
     def is_ample(self, node: int, added_bytes: float) -> bool:
         """Return whether a node can take some data, and is then still far from being short."""
-        is_far = MARGIN * self.fill(node, added_bytes) <= SHORT
+        is_far = MARGIN * self.fill(node, added_bytes) <= self._short_fill
         return is_far and added_bytes <= self.spare_bytes(node)
 
     def may_balance(self, group: int, source: int, target: int) -> bool:
@@ -159,5 +164,10 @@ class Room:
         if not size_bytes:
             return True
         fill = self.fill(target, size_bytes)
-        is_harmless = self.is_ample(target, size_bytes)
+        # While data grows fast, what a small node took for the sake of counts would soon go back.
+        is_harmless = self.is_ample(target, size_bytes) and (self.growth < MARGIN or fill < GAP)
         return (is_harmless or fill < self.fill(source)) and self.fits(group, target)
+
+    @property
+    def _short_fill(self) -> float:
+        return max(EARLY, SHORT / self.growth)

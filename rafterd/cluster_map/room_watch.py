@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
@@ -21,6 +22,9 @@ GROUPS_PER_SECOND: Final = 200
 """Clusters with many groups are measured less often."""
 LATE_SECONDS: Final = 2.0
 """How long figures stay in use after the next ones were due."""
+GROWTH_SECONDS: Final = 60.0
+OUTLOOK_SECONDS: Final = 600.0
+"""The growth of the last GROWTH_SECONDS is expected to go on for this long."""
 
 
 class Usage(NamedTuple):
@@ -48,6 +52,7 @@ class RoomWatch:
         self._counted = MapState()
         """The map whose moves `_room` includes."""
         self._sizes: dict[int, int] = {}
+        self._totals: deque[tuple[float, int]] = deque()
 
     def room(self, state: MapState) -> Room | None:
         """Return the room with all moves of this map, or None while figures are awaited."""
@@ -69,9 +74,20 @@ class RoomWatch:
                 holders = [*usage.holders.get(group, ()), *map(node_of, placement.leaving)]
                 room.add(group, self._sizes[group], [*map(node_of, placement.replicas)], holders)
             yield 8
+        is_exact = state.sharding.migration is None and room.sizes.keys() >= state.groups.keys()
+        room.growth = self._growth(sum(room.sizes.values())) if is_exact else self._room.growth
         self._room, self._counted, self._is_gathering = room, state, False
         period_seconds = max(PERIOD_SECONDS_MIN, len(state.groups) / GROUPS_PER_SECOND)
         self._due_seconds = self._now_seconds() + min(period_seconds, PERIOD_SECONDS_MAX)
+
+    def _growth(self, total_bytes: int) -> float:
+        now_seconds, totals = self._now_seconds(), self._totals
+        totals.append((now_seconds, total_bytes))
+        while len(totals) > 2 and totals[1][0] <= now_seconds - GROWTH_SECONDS:
+            totals.popleft()
+        then_seconds, then_bytes = totals[0]
+        rate = max(0, total_bytes - then_bytes) / max(GROWTH_SECONDS, now_seconds - then_seconds)
+        return 1 + rate * OUTLOOK_SECONDS / max(1, total_bytes)
 
     def _count_moves(self, state: MapState) -> None:
         """Add the running migration, and the moves that have begun since the measurement."""

@@ -149,6 +149,7 @@ class Policy:
         linked, declined = linked_slots(self._history.links), []
         for relief in wanted:
             facts = {"short_node": relief.node, "fill": cluster.room.fill(relief.node)}
+            facts["expected_growth"] = cluster.room.growth
             try:
                 outcome = relieving_move(cluster, relief, linked)
                 if isinstance(outcome, Move):

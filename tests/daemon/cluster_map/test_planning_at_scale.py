@@ -200,9 +200,20 @@ def test_a_full_cache_fills_a_spare_node_with_few_migrations() -> None:
     assert cluster.moves <= 25
 
 
-def test_a_burst_splits_nothing_until_a_node_is_three_quarters_full() -> None:
+def test_a_burst_splits_nothing_until_a_node_is_a_third_full() -> None:
     cluster = PlannedCluster([Machine("")] * 6)
-    cluster.load(0.74 * GIB, steps=4)
+    cluster.load(0.32 * GIB, steps=4)
     assert len(cluster.members()) == 1
     cluster.load(0.02 * GIB, steps=1)
     assert len(cluster.members()) == 2
+
+
+@pytest.mark.parametrize(("count", "gib"), [(4, 1.1), (5, 1.35)])
+def test_a_load_that_never_pauses_fits_on_few_more_nodes_than_replicas(
+    count: int, gib: float
+) -> None:
+    cluster, seconds = PlannedCluster([Machine("")] * count), 15
+    for _ in range(seconds):
+        cluster.slot_bytes += int(gib * GIB / SLOT_COUNT / seconds)
+        cluster.step()
+        assert max(cluster.fills().values()) < FILL_MAX
