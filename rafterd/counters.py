@@ -177,6 +177,8 @@ class Counter(engine.Counter):
     """1 if the node has `maxmemory` and an eviction policy."""
     EVICTS_ANY_KEY = counter()
     """1 if the policy also evicts keys without a TTL."""
+    MEMORY_LASTING_BYTES = counter()
+    """Under a volatile policy: the estimated size of the keys without a TTL."""
     MEMORY_SAFE_BYTES = counter()
     """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
     MEMORY_SHARD_SAFE_BYTES = counter()

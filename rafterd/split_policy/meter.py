@@ -38,6 +38,9 @@ from rafterd.split_policy.reports import (
 
 _CACHE_TTL_SHARE: Final = 0.99
 """Under a volatile policy, a node is a cache if more than this share of its keys have a TTL."""
+_CACHE_LASTING_FILL: Final = 0.5
+"""Its other keys must also take no more than this share of its limit."""
+_EXPIRING_KEYS_MAX: Final = 256
 SEARCHES_MAX: Final = 2
 """Groups that are searched for large slots per report."""
 SPREAD_SHARDS_MIN: Final = 6
@@ -75,6 +78,8 @@ class Meter:
         self._counted: dict[bytes, tuple[int, int]] = {}
         # By group: its size at the last search, and the large slots found.
         self._large: dict[int, tuple[int, dict[int, int]]] = {}
+        # By group, with the oldest estimate first.
+        self._lasting: dict[int, int] = {}
 
     def take_uses(self) -> list[Use]:
         """Return the samples since the last call, and publish the rate of cross-group commands.
@@ -177,6 +182,19 @@ class Meter:
                 0 if free_bytes is None else max(1, free_bytes)
             )
 
+    def publish_lasting_bytes(self) -> None:
+        """Under a volatile policy, estimate again what one group cannot evict."""
+        counters, replicas = self._counters, self.replicas
+        if not counters[Counter.EVICTS] or counters[Counter.EVICTS_ANY_KEY]:
+            return
+        lasting = {group: size for group, size in self._lasting.items() if group in replicas}
+        for group in [*(replicas.keys() - lasting), *lasting]:
+            if isinstance(machine := replicas[group].machine, KeyValueMachine):
+                lasting.pop(group, 0)
+                lasting[group] = _lasting_bytes(machine.databases)
+                break
+        self._lasting, counters[Counter.MEMORY_LASTING_BYTES] = lasting, sum(lasting.values())
+
     def _free_disk_bytes(self) -> int | None:
         if self.shared.total(Counter.WAL_IS_DISK_FULL):
             return 0
@@ -220,10 +238,25 @@ def large_slots(databases: Databases) -> dict[int, int]:
     }
 
 
+def _lasting_bytes(databases: Databases) -> int:
+    """Estimate the size of the keys without a TTL. They may be few, so this samples the others."""
+    total_bytes = 0
+    for _, keyspace in databases.numbered():
+        table = keyspace.table
+        stride = 1 + table.expires_count // (BUCKET_COUNT * _EXPIRING_KEYS_MAX)
+        buckets = filter(table.expiring_in, range(BUCKET_COUNT if table.expires_count else 0))
+        keys = (key for number in buckets for key in table.sample_in(number, 0, stride, True))
+        sizes = [*map(table.bytes_of, islice(keys, _EXPIRING_KEYS_MAX))]
+        total_bytes += table.used_bytes - table.expires_count * sum(sizes) // (len(sizes) or 1)
+    return max(0, total_bytes)
+
+
 def is_cache(shared: SharedState) -> bool:
     """Return whether this node may evict nearly all its keys."""
     if not shared.get(0, Counter.EVICTS):
         return False
     keys = sum(shared.of_groups(GroupCounter.KEYS))
     do_keys_expire = sum(shared.of_groups(GroupCounter.EXPIRES)) > _CACHE_TTL_SHARE * keys
-    return do_keys_expire or bool(shared.get(0, Counter.EVICTS_ANY_KEY))
+    lasting_bytes_max = _CACHE_LASTING_FILL * shared.get(0, Counter.MEMORY_LIMIT_BYTES)
+    is_rest_small = shared.total(Counter.MEMORY_LASTING_BYTES) <= lasting_bytes_max
+    return (do_keys_expire and is_rest_small) or bool(shared.get(0, Counter.EVICTS_ANY_KEY))

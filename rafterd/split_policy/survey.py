@@ -105,6 +105,7 @@ class Survey:
     def housekeep(self) -> None:
         """Discard unrequested samples. Call it once a second."""
         self.meter.publish_disk_space()
+        self.meter.publish_lasting_bytes()
         if self.now_seconds() >= self._unasked_seconds:
             self._unasked_seconds = self.now_seconds() + self.period_seconds
             leader, _ = self.shared.route(SYSTEM_GROUP)

@@ -5,9 +5,9 @@ import pytest
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
-from rafterd.counters import Counter
+from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.shared import SharedState
-from rafterd.split_policy.meter import large_slots
+from rafterd.split_policy.meter import is_cache, large_slots
 from rafterd.split_policy.reports import History
 from tests.daemon.split_policy.kit import MIB, World
 from tests.kv.server.transactions.kit import connected
@@ -80,3 +80,18 @@ def test_a_large_value_and_a_crowded_hash_tag_stand_out_among_many_keys() -> Non
         keyspace.put((b"plain%05d" if number % 4 else b"{tag}%05d") % number, bytes(50))
     expected = {slot_of(b"large"): 1_000_000, slot_of(b"tag"): 5000 * 83}
     assert large_slots(databases) == pytest.approx(expected, rel=0.2)
+
+
+def test_a_node_that_a_few_keys_without_a_ttl_fill_is_no_cache() -> None:
+    node = World().nodes[1]
+    shared, keyspace = node.shared, node.machine.databases.open(0)
+    shared.set_counter(0, Counter.EVICTS, 1)
+    shared.set_counter(0, Counter.MEMORY_LIMIT_BYTES, MIB)
+    shared.set_group(1, GroupCounter.KEYS, 1001)
+    shared.set_group(1, GroupCounter.EXPIRES, 1000)
+    for page_bytes, queue_bytes, expected in (700, 1, True), (1, 700_000, False), (700, 1, True):
+        for number in range(1000):
+            keyspace.put(b"page:%d" % number, bytes(page_bytes), deadline_ms=1 << 50)
+        keyspace.put(b"queue", bytes(queue_bytes))
+        node.survey.housekeep()
+        assert is_cache(shared) == expected

@@ -172,7 +172,7 @@ def test_every_shard_counter_is_exported() -> None:
     internal |= {Counter.MEMORY_TRIMMABLE_BYTES, Counter.MEMORY_STREAMS_BYTES}
     internal |= {Counter.MEMORY_NOEVICT_BYTES}
     internal |= {Counter.MEMORY_LIMIT_BYTES, Counter.DISK_FREE_BYTES, Counter.EVICTS}  # for status
-    internal |= {Counter.EVICTS_ANY_KEY, Counter.IS_CUT_OFF}
+    internal |= {Counter.EVICTS_ANY_KEY, Counter.IS_CUT_OFF, Counter.MEMORY_LASTING_BYTES}
     internal |= {Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES}
     internal.add(Counter.LAG_SECONDS)  # the server exports it by group
     by_reason = {Counter.WAIT_MICROSECONDS_TOTAL, Counter.BUSY_REPLIES_TOTAL}
