@@ -137,9 +137,7 @@ class ShardServices:
         self._activity = Activity(shared, self.front.clients)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._status.sharding_decisions = self._sharding.decisions
-        self._sentinel = SentinelService(
-            boot, self.host, self.front, self._leaders, places, loop.time
-        )
+        self._sentinel = self._make_sentinel(loop.time)
         self._listeners = ClientListeners(
             boot, self.front, loop, environment, self._sentinel.port.connect
         )
@@ -196,6 +194,11 @@ class ShardServices:
         if self._boot.shard == 0:
             found[SYSTEM_GROUP] = initial_membership(config, SYSTEM_GROUP).nodes
         return found
+
+    def _make_sentinel(self, now_seconds: Callable[[], float]) -> SentinelService:
+        return SentinelService(
+            self._boot, self.host, self.front, self._leaders, self.places, now_seconds
+        )
 
     def _make_evictor(self) -> Evictor:
         node = self._config.node
