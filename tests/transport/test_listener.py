@@ -47,7 +47,11 @@ REFUSALS: list[tuple[str, str, dict[str, Any]]] = [
         {"node_id": 9},
     ),
     ("own-node", "as this one is: each node needs a node.id of its own", {"node_id": 1}),
-    ("version", "no common version: the peer speaks 8 to 9", {"version_min": 8, "version_max": 9}),
+    (
+        "version",
+        "no common version: the peer speaks 98 to 99",
+        {"version_min": 98, "version_max": 99},
+    ),
     ("incarnation", "or a second node has node.id = 2; an emptied node", {"incarnation": 5}),
 ]
 
