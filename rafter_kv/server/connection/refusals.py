@@ -93,7 +93,10 @@ def refuse_above_level(
     Commands wait in the same way while the node does not know the cluster's users.
     """
     clients, cluster_level = front_end.clients, front_end.feature_level
+    passed = b""  # a name that passes with any arguments
     for position, command in enumerate(commands):
+        if command[0] == passed:
+            continue
         route = valid_route(command)
         if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route.spec):
             if may_wait and not clients.is_shut_out:
@@ -102,6 +105,8 @@ def refuse_above_level(
             continue
         level = 0 if route is None else route.spec.needed_level(command)
         if level <= cluster_level:
+            if route is not None and route.spec.find_level is None:
+                passed = command[0]
             continue
         if may_wait and not front_end.nodes_below(level):
             return take_from(commands, position)
