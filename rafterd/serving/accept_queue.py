@@ -9,6 +9,7 @@ newest, whose clients still wait, and closes those that have left after a mere h
 """
 
 import asyncio
+import functools
 import logging
 import select
 import socket
@@ -36,6 +37,7 @@ _OLDEST_EVERY: Final = 4
 _PAUSE_SECONDS: Final = 0.002
 """Between paced rounds. It counts as CPU time, for a shard that only waits for its leaders."""
 _PEEK_BYTES: Final = 2048
+_PEEK: Final = int(socket.MSG_PEEK | socket.MSG_DONTWAIT)
 _LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _GREETINGS: Final = commands_with(Trait.LOGS_IN) | {b"SELECT", b"READONLY"}
@@ -47,6 +49,7 @@ class AcceptQueue:
     """The protocol factory of one server. `connect` returns the protocol of a connection.
 
     `free_count` returns how many more connections the shard may have, which bounds the queue.
+    While it `is_flooded`, further connections would only add refusals, so only the oldest start.
     """
 
     def __init__(
@@ -55,11 +58,13 @@ class AcceptQueue:
         connect: Callable[[], asyncio.Protocol],
         is_overloaded: Callable[[], bool],
         free_count: Callable[[], int],
+        is_flooded: Callable[[], bool],
     ) -> None:
         self._loop = loop
         self._connect = connect
         self._is_overloaded = is_overloaded
         self._free_count = free_count
+        self._is_flooded = is_flooded
         self._listeners: list[socket.socket] = []
         self._waiting: deque[socket.socket] = deque()
         self._starting: set[asyncio.Task[object]] = set()
@@ -113,7 +118,10 @@ class AcceptQueue:
             waiting.popleft().close()
         for _ in range(min(max(1, count), len(waiting), STARTS_MAX)):
             self._paced_count += 1
-            self._start(waiting.pop() if self._paced_count % _OLDEST_EVERY else waiting.popleft())
+            if not self._paced_count % _OLDEST_EVERY:
+                self._start(waiting.popleft())
+            elif not self._is_flooded():
+                self._start(waiting.pop())
 
     def _start(self, stream: socket.socket) -> None:
         task = self._loop.create_task(self._loop.connect_accepted_socket(self._connect, stream))
@@ -134,12 +142,13 @@ def _has_left(stream: socket.socket) -> bool:
     if not poll.poll(0):
         return False
     try:
-        data = stream.recv(_PEEK_BYTES, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        data = stream.recv(_PEEK_BYTES, _PEEK)
     except OSError:
         return True
     return data.startswith(_TLS_HANDSHAKE) or (len(data) < _PEEK_BYTES and _only_greets(data))
 
 
+@functools.lru_cache(maxsize=4)
 def _only_greets(data: bytes) -> bool:
     try:
         commands = RequestParser(_LIMITS).feed(data)

@@ -1,5 +1,7 @@
 """Real connections, routers and leaders past their capacity, in virtual time."""
 
+from collections import Counter
+
 import pytest
 
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, script
@@ -99,16 +101,31 @@ def test_a_burst_is_served_at_capacity_and_ends(layout, work):
         assert {*pool.finish()} == {"ok", "BUSY", GAVE_UP}
 
 
-def test_a_pool_is_refused_on_arrival_so_it_needs_few_connections():
+@pytest.mark.parametrize("work", [WORK, [(b"MULTI",), *WORK, (b"EXEC",)]], ids=["plain", "MULTI"])
+def test_a_pool_is_refused_on_arrival_so_it_needs_few_connections(work):
     with scripted(nodes=1) as cluster:
         pool = Application(cluster, "pool", 1.0)
-        pool.offer(WORK, 5 * CAPACITY, 5)
-        pool.finish()
+        pool.offer(work, 5 * CAPACITY, 5)
+        before = Counter(pool.finish())
+        let_pass(cluster, 2)
+        ask(cluster, 1, "DEL done")
         opened = pool.opened
-        pool.offer(WORK, 1.5 * CAPACITY, 2)
-        assert {*pool.offer(WORK, 5 * CAPACITY, 3)} == {"ok", "BUSY"}
-        assert pool.opened - opened < 70
-        pool.finish()
+        pool.offer(work, 1.5 * CAPACITY, 2)
+        pool.offer(work, 5 * CAPACITY, 3)
+        outcomes = Counter(pool.finish()) - before
+        assert {*outcomes} == {"ok", "BUSY"}
+        assert pool.opened - opened < 86
+        assert ask(cluster, 1, "GET done") == [str(int(18 * CAPACITY) - outcomes["BUSY"])]
+
+
+def test_a_first_batch_that_outlasts_the_timeout_leaves_no_outcome_in_doubt():
+    with scripted(nodes=1) as cluster:
+        crowd = Application(cluster, "crowd")
+        for _ in range(24):
+            crowd.send([script(0.4)])
+        outcomes = crowd.finish()
+        assert {*outcomes} <= {"ok", "BUSY"}
+        assert ask(cluster, 1, "GET done") == [str(outcomes["ok"])]
 
 
 def test_an_impatient_application_gets_no_other_refused():

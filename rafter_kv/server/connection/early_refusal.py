@@ -4,86 +4,65 @@ That costs far less than queueing it first. And its connection is soon free agai
 pool opens no further ones.
 """
 
-from functools import partial
-from time import monotonic
+from typing import Final, final
 
-from rafter_kv.server.connection.dispatcher import CommandDispatcher
-from rafter_kv.server.connection.flow_control import FlowControl
-from rafter_kv.server.connection.reply_queue import ReplyQueue
-from rafter_kv.server.connection.routes import find_route, valid_route
-from rafter_kv.server.front_end.connection_state import Client, ConnectionHold
+from rafter_kv.resp.marked_values import Encoded
+from rafter_kv.server.connection.routes import valid_route
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.patience import OVERLOADED
-from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slots import slot_of
 
+_LINE: Final = OVERLOADED.line.encode() + b"\r\n"
 
-def hold_for_refusal(
-    connection: ClientConnection,
-    dispatcher: CommandDispatcher,
-    replies: ReplyQueue,
-    flow: FlowControl,
-    commands: list[list[bytes]],
-) -> bool:
-    """Hold a whole request and return True, if it would wait in vain.
 
-    That concerns only data commands, from a client that has waited for the replies of earlier ones.
+@final
+class EarlyRefusal:
+    """The replies to a request of `count` commands. `refused` has those that get the error."""
+
+    __slots__ = ("count", "refused", "replies")
+
+    def __init__(self, count: int, refused: list[tuple[bytes, int]], replies: bytes) -> None:
+        self.count = count
+        self.refused = refused
+        self.replies = Encoded(replies)
+
+
+def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> EarlyRefusal | None:
+    """Return the refusal of a whole request that would wait in vain, or None.
+
+    That concerns only data commands, by themselves or as one transaction without WATCH.
     """
-    last = find_route(connection.last_name)
-    if replies.slots or flow.is_resuming or last is None or last.spec.handler is not None:
-        return False
-    if connection.state.must_log_in or connection.tracking is not None:
-        return False
-    route, front_end = valid_route(commands[0]), connection.front_end
-    names = _names(commands)
-    keys = route.spec.keys(commands[0]) if names and route is not None else []
+    has_state = connection.queued is not None or connection.tracking is not None
+    if has_state or connection.watched or connection.state.must_log_in:
+        return None
+    is_transaction = len(commands) > 2 and _is(commands[0], b"MULTI") and _is(commands[-1], b"EXEC")
+    inner = commands[1:-1] if is_transaction else commands
+    runs, route = _runs(inner), valid_route(inner[0])
+    keys = route.spec.keys(inner[0]) if runs and route is not None else []
     if not keys:
-        return False
+        return None
     group = connection.groups.group_by_slot[slot_of(keys[0])]
-    if not front_end.clients.round_trips.is_in_vain(group, connection):
-        return False
-    dispatcher.held, hold = commands, connection.hold(WaitReason.OVERLOAD)
-    refuse = partial(_refuse, connection, dispatcher, replies, flow, names, hold)
-    front_end.clients.refusals.add(
-        refuse, front_end.slices.now_seconds, flow.event_loop().call_later
-    )
-    return True
+    if not connection.front_end.clients.round_trips.is_in_vain(group, connection):
+        return None
+    if is_transaction:
+        replies = b"+OK\r\n" + b"+QUEUED\r\n" * len(inner) + _LINE
+        return EarlyRefusal(len(commands), [(b"EXEC", 1)], replies)
+    return EarlyRefusal(len(commands), runs, _LINE * len(commands))
 
 
-def _refuse(
-    connection: ClientConnection,
-    dispatcher: CommandDispatcher,
-    replies: ReplyQueue,
-    flow: FlowControl,
-    names: list[bytes],
-    hold: ConnectionHold,
-) -> None:
-    """Answer the held commands. They run after all if more have followed, or a close at once."""
-    if connection.state.client is Client.SENDING:
-        is_refused = not flow.unparsed
-    else:
-        is_refused = connection.gives_up_before(connection.front_end.slices.now_seconds())
-    if is_refused and connection.state.is_open:
-        connection.last_seconds = monotonic()
-        slot = replies.begin_slot(connection, dispatcher.held, 0)
-        dispatcher.held, dispatcher.held_bytes = [], 0
-        for position, name in enumerate(names):
-            if name is not slot.command:
-                slot.note(position, name)
-            slot.replies[position] = OVERLOADED
-        replies.end_slot(slot, len(names), len(names))
-    hold.end()
+def _is(command: list[bytes], name: bytes) -> bool:
+    return len(command) == 1 and command[0].upper() == name
 
 
-def _names(commands: list[list[bytes]]) -> list[bytes]:
-    """Return the canonical names, or none unless all are data commands that do not block."""
-    names: list[bytes] = []
-    written = name = b""
-    for command in commands:
-        if not name or command[0] != written:
-            route = valid_route(command)
-            if route is None or route.spec.handler is not None or route.spec.blocking is not None:
-                return []
-            written, name = command[0], route.name
-        names.append(name)
-    return names
+def _runs(commands: list[list[bytes]]) -> list[tuple[bytes, int]]:
+    """Return names with their counts, or none unless all are data commands that do not block."""
+    runs: list[tuple[bytes, int]] = []
+    end = 0
+    while end < len(commands):
+        begin, written, route = end, commands[end][0], valid_route(commands[end])
+        if route is None or route.spec.handler is not None or route.spec.blocking is not None:
+            return []
+        while end < len(commands) and commands[end][0] == written:
+            end += 1
+        runs.append((route.name, end - begin))
+    return runs

@@ -7,21 +7,23 @@ unparsed, and a protocol error waits behind the commands before it.
 from __future__ import annotations
 
 import re
+from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ProtocolError
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
-from rafter_kv.server.connection.early_refusal import hold_for_refusal
+from rafter_kv.server.connection.early_refusal import EarlyRefusal, early_refusal
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.memory_meter import MemoryMeter
 from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import refuse_large_requests, refuse_long_keys
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
 from rafter_kv.server.connection.window import COMMANDS_FIRST
-from rafter_kv.server.front_end.connection_state import Client, Login, Stage
+from rafter_kv.server.front_end.connection_state import Client, ConnectionHold, Login, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -90,6 +92,10 @@ class RequestReader:
             commands = parser.feed(data)
         except ProtocolError as caught:
             commands, error = caught.commands, caught.text
+        if self._turns.now_seconds < clients.round_trips.overload_end_seconds:
+            is_whole = error is None and not (is_resumed or parser.is_mid_request)
+            if is_whole and self._holds_for_refusal(connection, commands, data):
+                return
         clients.request_bytes_total += len(data)
         clients.statistics.reads += 1
         if commands:
@@ -99,13 +105,7 @@ class RequestReader:
             refuse_large_requests(commands, request_bytes, connection.front_end)
             if connection.queued is not None:
                 queue_commands(connection, commands, 0)
-            if (
-                self._turns.now_seconds < clients.round_trips.overload_end_seconds
-                and not parser.is_mid_request
-                and hold_for_refusal(connection, self._dispatcher, self._replies, flow, commands)
-            ):
-                self._dispatcher.held_bytes = request_bytes
-            elif connection.is_checked:
+            if connection.is_checked:
                 self._dispatcher.dispatch_checked(connection, commands, request_bytes)
             else:
                 self._dispatcher.dispatch(connection, commands, request_bytes)
@@ -149,6 +149,45 @@ class RequestReader:
             self._flow.resume_if_free(part=1)
         else:
             connection.close_after_replies()
+
+    def _holds_for_refusal(
+        self, connection: ClientConnection, commands: list[list[bytes]], data: bytes
+    ) -> bool:
+        """Keep a request that would wait in vain as unparsed input, and schedule its refusal."""
+        flow = self._flow
+        if not commands or self._replies.slots or flow.is_resuming:
+            return False
+        refusal = early_refusal(connection, commands)
+        if refusal is None:
+            return False
+        flow.unparsed += data
+        hold = connection.hold(WaitReason.OVERLOAD)
+        self._clients.refusals.add(
+            partial(self._refuse, connection, refusal, len(data), hold),
+            connection.front_end.slices.now_seconds,
+            flow.event_loop().call_later,
+        )
+        return True
+
+    def _refuse(
+        self, connection: ClientConnection, refusal: EarlyRefusal, size: int, hold: ConnectionHold
+    ) -> None:
+        """Answer the kept request. It runs after all if more has followed, or a close at once."""
+        state, clients, unparsed = connection.state, self._clients, self._flow.unparsed
+        is_refused = state.is_open and len(unparsed) == size
+        if is_refused and state.client is not Client.SENDING:
+            is_refused = connection.gives_up_before(connection.front_end.slices.now_seconds())
+        if is_refused:
+            unparsed.clear()
+            self._parsed_bytes += size
+            clients.request_bytes_total += size
+            clients.commands_total += refusal.count
+            clients.statistics.count_overloaded(refusal.refused)
+            connection.last_seconds = monotonic()
+            slot = self._replies.begin_slot(connection, [[]], 0)
+            slot.replies[0] = refusal.replies
+            self._replies.end_slot(slot, 1, 1)
+        hold.end()
 
     def _keep_input(self, connection: ClientConnection, data: bytes) -> None:
         """Parse a long read in chunks, since it may hold thousands of commands."""

@@ -26,7 +26,8 @@ _BACKLOG_SHARE: Final = 0.5
 _GRACE_SHARE: Final = 0.25
 _GRACE_BATCHES: Final = 4
 _STANDING_SECONDS: Final = 0.1
-_FLIGHTS_MIN: Final = 0.75
+_FLIGHTS_MIN: Final = 1.3
+"""This much of a queue is admitted in any case, so that batches stay full even as they grow."""
 _SWEPT_PER_SECOND: Final = 250_000
 """A longer queue is swept less often, so that the sweeps take a small part of the time."""
 _PASSING_COMMANDS_MAX: Final = 1024
@@ -68,8 +69,10 @@ def awaits_recall(route: Route, now_seconds: float) -> bool:
 def expected_seconds(route: Route) -> float:
     """Estimate the wait of a new command in a backlog; 0 if the next batch is likely to take it."""
     slots = route.queue.slots
+    if not slots or _is_loader(slots[0]):
+        return 0.0
     flights = len(slots) / route.flight_count
-    if flights < _FLIGHTS_MIN or _is_loader(slots[0]):
+    if flights <= _FLIGHTS_MIN:
         return 0.0
     return _STANDING_SECONDS + (1 + flights) * route.batch_seconds
 
@@ -117,8 +120,14 @@ def carry_over(route: Route, now_seconds: float) -> None:
 
 
 def note_progress(route: Route, owners: Owners, now_seconds: float) -> None:
-    """Give the loaders in flight the whole timeout again: their leader has ended a command."""
+    """Give the loaders in flight the whole timeout again: their leader has ended a command.
+
+    The others in flight get a part of it, so that load leaves no outcome in doubt.
+    """
     route.progress_seconds = now_seconds
+    for each in route.outstanding:
+        if not each.is_read:
+            each.start_late(now_seconds + _GRACE_SHARE * route.timeout.seconds)
     slots = {slot for each in route.outstanding for slot in each.slots}
     loaders = [slot.source for slot in slots if _is_loader(slot)]
     if loaders:

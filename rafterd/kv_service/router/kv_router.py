@@ -154,8 +154,6 @@ class KvRouter(Router):
         seconds = expected_seconds(route)
         if not (seconds and source.gives_up_before(now_seconds + seconds)):
             return False
-        if route.outstanding:
-            route.outstanding[-1].is_full = True
         self._pace.refused_seconds = now_seconds
         self.round_trips.note_overload(now_seconds)
         return True

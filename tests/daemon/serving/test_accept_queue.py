@@ -9,7 +9,7 @@ import uvloop
 from rafterd.serving.accept_queue import AcceptQueue
 
 
-def served(closing, staying):
+def served(closing, staying, *, is_flooded=False):
     """Return what reaches the server, in order, of clients that connect before its loop runs."""
     received = []
 
@@ -23,7 +23,7 @@ def served(closing, staying):
 
     async def run():
         loop = asyncio.get_running_loop()
-        queue = AcceptQueue(loop, Recorder, lambda: True, lambda: 1000)
+        queue = AcceptQueue(loop, Recorder, lambda: True, lambda: 1000, lambda: is_flooded)
         async with await loop.create_server(queue, "127.0.0.1", 0) as server:
             queue.watch(server)
             with contextlib.closing(queue), contextlib.ExitStack() as clients:
@@ -48,6 +48,11 @@ def test_all_are_served_and_the_newest_do_not_wait_for_the_rest():
     order = served([], WAITING)
     assert sorted(order) == sorted(WAITING)
     assert order.index(WAITING[-1]) < order.index(WAITING[10])
+
+
+def test_a_flooded_shard_serves_those_first_that_have_waited_longest():
+    order = served([], WAITING, is_flooded=True)
+    assert order.index(WAITING[10]) < order.index(WAITING[-1])
 
 
 def test_a_client_that_has_left_costs_nothing_unless_it_sent_a_command():

@@ -154,6 +154,14 @@ class ClientStatistics:
         """Count a command that was refused for its number of arguments."""
         self._of(command).rejected += 1
 
+    def count_overloaded(self, commands: list[tuple[bytes, int]]) -> None:
+        """Count a read whose commands, given with their numbers, were refused on arrival."""
+        self.reads += 1
+        for command, count in commands:
+            self._of(command).rejected += count
+            self.errors["BUSY"] = self.errors.get("BUSY", 0) + count
+            self.refusals[WaitReason.OVERLOAD] = self.refusals.get(WaitReason.OVERLOAD, 0) + count
+
     def _add(self, command: bytes, calls: i64, microseconds: i64, bucket: i64, ticks: i64) -> None:
         count = self._last
         if command is not self._last_command:
