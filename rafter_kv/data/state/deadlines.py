@@ -9,10 +9,11 @@ not have.
 
 from collections.abc import Sized
 from heapq import heapify, heappop, heappush
+from itertools import chain
 from typing import Any, Final
 
 from rafter_kv.data.state.removed import RemovedBuckets
-from rafter_kv.data.values.relocation import fill_free_lists, relocated_number
+from rafter_kv.data.values.relocation import relocated_number
 
 HEAP_SLACK: Final = 32
 """Stale entries that a bucket's heap may have beyond the number of live ones."""
@@ -22,7 +23,8 @@ NO_KEYS: Final[dict[bytes, Any]] = {}
 
 Shared by empty buckets: allocating a thousand dicts can take a millisecond.
 """
-_NO_HEAP: Final[list[tuple[int, bytes]]] = []
+_NO_HEAP: Final[list[Any]] = []
+"""A heap has deadlines and keys in turn: a tuple for each would take as much as a small hash."""
 
 
 def earlier(one_ms: int | None, other_ms: int | None) -> int | None:
@@ -58,8 +60,8 @@ class Deadlines:
         bucket, heap = self.by_bucket[number], self._heaps[number]
         shared_ms: Any = deadline_ms  # compiled code would make two objects
         bucket[key] = shared_ms
-        heappush(heap, (shared_ms, key))
-        if heap[0][0] == deadline_ms:
+        _push(heap, shared_ms, key)
+        if heap[0] == deadline_ms:
             self._push_bucket(deadline_ms, number)
         self._trim(number)
 
@@ -84,7 +86,8 @@ class Deadlines:
 
     def first_key(self, number: int) -> bytes:
         """Return the key with the earliest deadline, in the bucket that `due_bucket` has named."""
-        return self._heaps[number][0][1]
+        key: bytes = self._heaps[number][1]
+        return key
 
     def next_ms(self) -> int | None:
         """Return the earliest deadline, None when there is none."""
@@ -95,10 +98,8 @@ class Deadlines:
         """Build a bucket anew in memory. `names` has the new objects of keys."""
         if self.by_bucket[number]:
             old = self.by_bucket[number].items()
-            heap = [(relocated_number(ms), names.get(key, key)) for key, ms in old]
-            fill_free_lists(tuple_length=2)
-            self.by_bucket[number], self._heaps[number] = {key: ms for ms, key in heap}, heap
-            heapify(heap)
+            bucket = {names.get(key, key): relocated_number(ms) for key, ms in old}
+            self.by_bucket[number], self._heaps[number] = bucket, _heap_of(bucket)
 
     def parts(self) -> list[Sized]:
         """Return its components, to be freed incrementally."""
@@ -113,25 +114,64 @@ class Deadlines:
             first = due_buckets[0]
             number = first[1]
             bucket, heap = self.by_bucket[number], self._heaps[number]
-            while heap and bucket.get(heap[0][1]) != heap[0][0]:
-                heappop(heap)
-            if heap and heap[0][0] == first[0]:
+            while heap and bucket.get(heap[1]) != heap[0]:
+                _pop(heap)
+            if heap and heap[0] == first[0]:
                 return first
             heappop(due_buckets)
             if heap:
-                heappush(due_buckets, (heap[0][0], number))
+                heappush(due_buckets, (heap[0], number))
         return None
 
     def _push_bucket(self, deadline_ms: int, number: int) -> None:
         due_buckets = self._due_buckets
         heappush(due_buckets, (deadline_ms, number))
         if len(due_buckets) > self._buckets_max:
-            due_buckets[:] = [(heap[0][0], at) for at, heap in enumerate(self._heaps) if heap]
+            due_buckets[:] = [(heap[0], at) for at, heap in enumerate(self._heaps) if heap]
             heapify(due_buckets)
 
     def _trim(self, number: int) -> None:
         """Rebuild a heap most of which is outdated. Its earliest entry can only become later."""
         bucket, heap = self.by_bucket[number], self._heaps[number]
-        if len(heap) > 2 * len(bucket) + HEAP_SLACK:
-            heap[:] = [(deadline_ms, key) for key, deadline_ms in bucket.items()]
-            heapify(heap)
+        if len(heap) // 2 > 2 * len(bucket) + HEAP_SLACK:
+            heap[:] = _heap_of(bucket)
+
+
+def _heap_of(bucket: dict[bytes, Any]) -> list[Any]:
+    pairs: list[Any] = [*zip(bucket.values(), bucket, strict=True)]
+    heapify(pairs)
+    return [*chain.from_iterable(pairs)]
+
+
+def _is_before(heap: list[Any], at: int, other: int) -> bool:
+    deadline_ms: int = heap[at]
+    other_ms: int = heap[other]
+    return deadline_ms < other_ms if deadline_ms != other_ms else heap[at + 1] < heap[other + 1]
+
+
+def _swap(heap: list[Any], at: int, other: int) -> None:
+    heap[at], heap[other] = heap[other], heap[at]
+    heap[at + 1], heap[other + 1] = heap[other + 1], heap[at + 1]
+
+
+def _push(heap: list[Any], deadline_ms: object, key: bytes) -> None:
+    at = len(heap)
+    heap.append(deadline_ms)
+    heap.append(key)
+    while at and _is_before(heap, at, parent := (at - 2) // 4 * 2):
+        _swap(heap, at, parent)
+        at = parent
+
+
+def _pop(heap: list[Any]) -> None:
+    at, end = 0, len(heap) - 2
+    _swap(heap, 0, end)
+    heap.pop()
+    heap.pop()
+    while (child := 2 * at + 2) < end:
+        if child + 2 < end and _is_before(heap, child + 2, child):
+            child += 2
+        if not _is_before(heap, child, at):
+            return
+        _swap(heap, at, child)
+        at = child

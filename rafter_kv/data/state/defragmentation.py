@@ -26,7 +26,6 @@ def defragmenting(keys: StoredKeys) -> Relocation:
     old_pages: list[bytes] = []
     replaced = Replaced()
     if keys.key_count:
-        fill_free_lists(tuple_length=2)  # deadlines
         fill_free_lists(tuple_length=3)  # pending entries
 
     def move_page(page: bytes) -> bytes:

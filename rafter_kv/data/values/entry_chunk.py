@@ -58,16 +58,16 @@ def _inflated(block: bytes) -> bytes:
     return zlib.decompress(block, 12, _BLOCK_BYTES)
 
 
-@lru_cache(maxsize=64)
-def _shared_names(packed: bytes) -> list[bytes]:
-    """Most streams have the same names, which would take more memory than a few entries."""
-    return unpack_fields(packed)
+@lru_cache(maxsize=256)
+def _shared_names(packed: bytes) -> tuple[bytes, list[bytes]]:
+    """Return both forms of names. Unpacked, they would take more memory than a few entries."""
+    return packed, unpack_fields(packed)
 
 
 class EntryChunk:
     """Entries by index, in the order of their IDs. Only the table of its `generation` changes it.
 
-    No ID is below `base_id`. `names` has the names of most entries, each followed by b"".
+    No ID is below `base_id`.
     """
 
     __slots__ = (
@@ -76,13 +76,13 @@ class EntryChunk:
         "_key_limit",
         "_keys",
         "_layout",
+        "_names",
         "_names_bytes",
         "_places",
         "_shift",
         "base_id",
         "generation",
         "memory_bytes",
-        "names",
         "popped_id",
         "removed",
         "size_bytes",
@@ -92,7 +92,7 @@ class EntryChunk:
         self.generation = generation
         self.base_id = base_id
         packed = pack_fields(names)
-        self.names = _shared_names(packed) if len(packed) <= _SHARED_BYTES_MAX else names
+        self._names = _shared_names(packed)[0] if len(packed) <= _SHARED_BYTES_MAX else packed
         self.removed = 0
         self.popped_id = 0
         """The highest ID that was deleted. A node of Redis keeps it, which XTRIM with ~ shows."""
@@ -108,6 +108,14 @@ class EntryChunk:
 
     def __len__(self) -> int:
         return len(self._keys)
+
+    @property
+    def names(self) -> list[bytes]:
+        """The names of most entries, each followed by b"". The list may be shared."""
+        packed = self._names
+        return (
+            _shared_names(packed)[1] if len(packed) <= _SHARED_BYTES_MAX else unpack_fields(packed)
+        )
 
     @property
     def is_full(self) -> bool:

@@ -1,3 +1,5 @@
+from random import Random
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -54,6 +56,18 @@ def test_expiry_order_does_not_depend_on_past_changes(
     assert sum(map(len, lived.by_bucket)) == len(truth) - len(expected)
 
 
+def test_a_large_bucket_expires_by_deadline_and_then_by_key() -> None:
+    deadlines, draw, truth = Deadlines(1), Random(1), {}
+    for now_ms in range(0, 60, 10):
+        for _ in range(1500):
+            key = b"%d" % draw.randrange(500)
+            truth[key] = now_ms + draw.randrange(1, 30)
+            deadlines.set(0, key, truth[key])
+        due = sorted((ms, key) for key, ms in truth.items() if ms <= now_ms + 10)
+        assert take_all(deadlines, now_ms + 10) == [(0, key) for _, key in due]
+        truth = {key: ms for key, ms in truth.items() if ms > now_ms + 10}
+
+
 def test_outdated_entries_do_not_pile_up() -> None:
     deadlines = Deadlines(BUCKETS)
     for deadline_ms in range(100_000, 0, -1):
@@ -79,7 +93,7 @@ def test_its_parts_are_all_that_grows_with_the_deadlines() -> None:
     assert not buckets_in(deadlines.parts())
     for number in range(4):
         deadlines.set(number, b"k%d" % number, number)
-    assert [len(part) for part in buckets_in(deadlines.parts())] == [1] * 8
+    assert [len(part) for part in buckets_in(deadlines.parts())] == [1] * 4 + [2] * 4
 
 
 def test_a_deadline_that_was_discarded_hides_no_later_one() -> None:

@@ -143,12 +143,26 @@ def test_a_stream_that_is_consumed_while_it_moves_stays_equal(seed: int) -> None
     assert group.machine.used_bytes == other.machine.used_bytes
 
 
-def test_short_streams_with_many_fields_take_little_more_than_their_estimate() -> None:
-    group, fields = Group(), " ".join(f"field{number} 1" for number in range(40))
+@pytest.mark.parametrize(
+    ("command", "count"),
+    [
+        ("XADD @ * " + " ".join(f"field{number} 1" for number in range(40)), 300),
+        pytest.param(
+            "XADD @ * " + " ".join(f"@field{number} 1" for number in range(40)),
+            3000,
+            marks=pytest.mark.slow,
+        ),
+        pytest.param("HSETEX @ EX 9000 FIELDS 1 f@ v", 40_000, marks=pytest.mark.long),
+    ],
+    ids=["common names", "own names", "field with a TTL"],
+)
+def test_small_values_take_little_more_than_their_estimate(command: str, count: int) -> None:
+    group = Group()
     tracemalloc.start()
     try:
-        for key in range(300):
-            group(f"XADD {key} * {fields}")
+        for key in range(count):
+            group(command.replace("@", str(key)))
+            group.machine.rest(0)
         assert tracemalloc.get_traced_memory()[0] < 1.2 * group.machine.used_bytes
     finally:
         tracemalloc.stop()
