@@ -144,7 +144,7 @@ class Registry:
 
     def nodes_holding(self, level: int) -> list[int]:
         """Return the nodes that support a higher level, but keep the cluster at this one."""
-        hellos = (record.hello for record in self._nodes.values())
+        hellos = [record.hello for record in self._nodes.values()]
         return [hello.node_id for hello in hellos if hello is not None and hello.holds(level)]
 
     def raise_feature_level(self, level: int) -> set[int]:
