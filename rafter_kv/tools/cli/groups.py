@@ -34,6 +34,7 @@ LEADER_COLUMNS: Final = ("group", "leader", "preferred", "members")
 
 CHECK_COLUMNS: Final = ("group", "result", "detail")
 POLL_SECONDS: Final = 0.05
+_INTERRUPTED: Final = ("incomplete", "the leader has changed")
 ATTEMPTS_PER_NODE: Final = 3
 
 
@@ -196,14 +197,17 @@ def check(settings: Settings, groups: tuple[int, ...]) -> None:
 
 
 def _check_group(client: Client, group: int, leader: int, nodes: list[int]) -> Record:
-    """Find the leader of a group, have it check the group, and wait for the result."""
+    """Find the leader of a group, have it check the group, and wait for the result.
+
+    A check that a change of leader interrupts is repeated.
+    """
     for other in nodes * ATTEMPTS_PER_NODE:
         asked = leader or other
         state, detail, node = _ask(client, group, asked, is_start=True)
         while state == "running":
             time.sleep(POLL_SECONDS)
             state, detail, node = _ask(client, group, asked, is_start=False)
-        if state != "elsewhere":
+        if state != "elsewhere" and (state, detail) != _INTERRUPTED:
             detail += f"; the replica on node {node} is being rebuilt" if node else ""
             return {"group": group, "result": state, "detail": detail}
         leader = node

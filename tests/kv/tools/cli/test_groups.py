@@ -94,6 +94,13 @@ def test_the_leader_is_found_and_its_result_is_the_exit_code(
     assert (done.stdout, done.returncode) == (b"0\t%s\twhy\n" % state, code)
 
 
+def test_a_check_that_a_change_of_leader_interrupts_is_repeated(server: RespServer) -> None:
+    replies = iter([[b"incomplete", b"the leader has changed", 0], [b"ok", b"", 0]])
+    server.handlers[b"RAFTER.STATUS"] = lambda _: encode(STATUS, resp3=True)
+    server.handlers[b"RAFTER.CHECK"] = lambda _: encode(next(replies), resp3=True)
+    assert run(server, "check", "0").returncode == 0
+
+
 def test_an_unknown_group_is_wrong_usage(server: RespServer) -> None:
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode(STATUS, resp3=True)
     assert run(server, "check", "99").returncode == 2
