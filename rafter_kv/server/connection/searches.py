@@ -15,6 +15,7 @@ from rafter_kv.costs import Incremental
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.protocol import BUILDING, CROWDED, INTERRUPTED, LOADING, OUTDATED
 from rafter_kv.results import CommandError, Result
+from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
@@ -119,7 +120,8 @@ class _Search:
 
     def _ended(self, result: Result) -> None:
         connection, step = self._connection, self._step
-        line = result if isinstance(result, str) and connection.state.is_open else ""
+        is_awaited = connection.state.stage is not Stage.CLOSED
+        line = result if isinstance(result, str) and is_awaited else ""
         self._attempts += line == OUTDATED
         if line == OUTDATED and self._attempts >= ATTEMPTS_MAX + LOCKS_MAX:
             self._ended(INTERRUPTED)
@@ -127,7 +129,7 @@ class _Search:
             self._lock()
         elif line in (OUTDATED, MOVED):
             self.start()
-        elif line in WAIT_SECONDS and self._may_wait(line):
+        elif line in WAIT_SECONDS and connection.state.is_open and self._may_wait(line):
             self._hold.change_reason(reason_of_refusal(line) or WaitReason.COMMAND)
             connection.call_later(self._deadlines[line].pause(POLL_SECONDS), self.start)
         else:

@@ -38,6 +38,17 @@ def test_a_search_whose_tickets_keep_failing_locks_the_groups(served, monkeypatc
     assert server.front_end.clients.searches_locked_total == 2
 
 
+def test_a_search_is_repeated_even_if_the_node_is_shutting_down(served, monkeypatch) -> None:
+    server, client = served
+
+    def shut_down(*_) -> None:
+        for connection in [*server.front_end.clients.connections.values()]:
+            connection.close_after_replies()
+
+    monkeypatch.setattr(Follower, "redeem", shut_down)
+    assert client.pipeline(SEARCH) == [[2, b"a", b"b"]]
+
+
 @pytest.mark.parametrize("locks", [False, True])
 def test_a_suspended_search_is_resumed(served, monkeypatch, locks: bool) -> None:
     server, client = served
