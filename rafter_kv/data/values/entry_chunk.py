@@ -41,6 +41,7 @@ _ARRAY_MARK_MIN: Final = 0x90
 _CHUNK_BYTES: Final = 560
 _OBJECT_BYTES: Final = 48
 _SHARED_BYTES_MAX: Final = 2048
+_CACHED_BYTES_MAX: Final = 128 << 10
 
 # The bits of a place, highest first: block, offset, length (0: the whole block), has own names.
 _BLOCK_SHIFT: Final = 25
@@ -62,6 +63,11 @@ def _inflated(block: bytes) -> bytes:
 def _shared_names(packed: bytes) -> tuple[bytes, list[bytes]]:
     """Return both forms of names. Unpacked, they would take more memory than a few entries."""
     return packed, unpack_fields(packed)
+
+
+@lru_cache(maxsize=4)
+def _long_names(packed: bytes) -> list[bytes]:
+    return unpack_fields(packed)
 
 
 class EntryChunk:
@@ -113,9 +119,9 @@ class EntryChunk:
     def names(self) -> list[bytes]:
         """The names of most entries, each followed by b"". The list may be shared."""
         packed = self._names
-        return (
-            _shared_names(packed)[1] if len(packed) <= _SHARED_BYTES_MAX else unpack_fields(packed)
-        )
+        if len(packed) <= _SHARED_BYTES_MAX:
+            return _shared_names(packed)[1]
+        return _long_names(packed) if len(packed) <= _CACHED_BYTES_MAX else unpack_fields(packed)
 
     @property
     def is_full(self) -> bool:
