@@ -119,6 +119,9 @@ def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> 
     for position, command in enumerate(commands):
         route = find_route(command[0])
         if route is not None and (
-            route.is_write or route.name in MESSAGES or route.name in RUNNING_SCRIPTS
+            route.is_write
+            or route.name in MESSAGES
+            or route.name in RUNNING_SCRIPTS
+            or (route.accepts(command) and writing_subcommand(route.spec, command) is not None)
         ):
             commands[position] = RefusedCommand(AFTER_FAILURE)

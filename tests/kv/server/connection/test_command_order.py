@@ -99,3 +99,13 @@ def test_with_order_per_group_only_multi_key_commands_are_transactions() -> None
         client.front.limits = client.front.limits._replace(orders_across_groups=False)
         assert client.pipeline("SET a 1", "SET b 1", "DEL a b", "GET a") == [OK, OK, 2, None]
         assert (len(client.requests(DECIDE)), len(client.front.submitted)) == (1, 3)
+
+
+def test_a_writing_subcommand_behind_a_barrier_does_not_follow_a_failed_write() -> None:
+    with connected() as client:
+        client.run("XGROUP CREATE b g 0 MKSTREAM")
+        front = client.front
+        front.failure, front.failing_groups = "-TIMEOUT unknown", {front.group_of(b"a")}
+        replies = client.pipeline("SET a 1", "OBJECT ENCODING c", "XGROUP DESTROY b g")
+        assert "nothing was executed" in str(replies[-1])
+        assert client.pipeline("XGROUP DESTROY b g") == [1]
