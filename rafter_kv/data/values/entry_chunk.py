@@ -19,7 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from rafter_kv.data.values.id_table import SEQUENCE_BITS, SEQUENCE_MAX
-from rafter_kv.data.values.relocation import Relocation, relocating_strings
+from rafter_kv.data.values.relocation import Relocation, relocated, relocating_strings
 
 CHUNK_ENTRIES_MAX: Final = 100
 """The entries appended to one chunk, including those removed since. It equals Redis's
@@ -130,6 +130,7 @@ class EntryChunk:
 
     def relocating(self) -> Relocation:
         """Move the entries in memory."""
+        self._names = relocated(self._names)
         return relocating_strings(self._blocks)
 
     def copy(self, generation: int) -> EntryChunk:
