@@ -82,6 +82,12 @@ class DictClient(Generic[V]):
     def unpack(self, key: str, packed: bytes | None) -> V | None:
         return None if packed is None else self._values.unpack(packed, key)
 
+    def check_versions(self, listing: Listing[V]) -> None:
+        """Raise UndecodableValue if a listing lacks a value of another version of its type."""
+        for key, packed in listing.undecodable.items():
+            if self._values.is_other_version(packed):
+                self._values.unpack(packed, key)
+
     def are_equal(self, key: str, expected: bytes | None, found: bytes | None) -> bool:
         """Tell whether a value is the expected one in another encoding, as a reordered dict is."""
         if expected is None:

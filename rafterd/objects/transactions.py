@@ -249,8 +249,7 @@ class _Attempt:
         found |= {key: each.value for key, each in self.writes.items() if key.startswith(prefix)}
         listing = client.listing(position, found)
         try:
-            for key, packed in listing.undecodable.items():
-                client.unpack(key, packed)
+            client.check_versions(listing)
         except UndecodableValue as error:
             error.add_note("To continue without such values, read the listing's `undecodable`.")
             self._partial.append(partial := _PartialListing(listing))
@@ -303,8 +302,9 @@ class _Writing(Generic[V]):
 class Transaction(_Writing[V]):
     """What the function of `Dict.transact` gets. Its reads see one state, and its own writes.
 
-    `get` raises UndecodableValue for a value of another type. If `items` has left one out,
-    `transact` raises that and writes nothing, unless the function has read `Listing.undecodable`.
+    `get` raises UndecodableValue for a value of another type, and `items` leaves it out. If
+    that is another version of the same type, such as a record with a new status, `transact` raises
+    and writes nothing, unless the function has read `Listing.undecodable`.
     """
 
     def of(self, values: type[W]) -> Transaction[W]:

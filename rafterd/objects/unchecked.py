@@ -53,7 +53,7 @@ class UncheckedDecoder:
     @functools.cached_property
     def _parts(self) -> tuple[Any, list[UncheckedDecoder]]:
         """Its description, and the decoders of its fields, items or alternatives."""
-        annotation = _bare(self._annotation)
+        annotation = bare(self._annotation)
         kind: Any = kinds.type_info(annotation)
         inner = [each for each in get_args(annotation) if each is not ...]
         if hasattr(kind, "fields"):
@@ -107,12 +107,12 @@ def _items_of_map(packed: Any) -> list[bytes]:
     return items
 
 
-def _bare(annotation: Any) -> Any:
+def bare(annotation: Any) -> Any:
     """Return the type behind an alias, a NewType or a qualifier."""
     if get_origin(annotation) in (Annotated, Final):
-        return _bare(get_args(annotation)[0])
+        return bare(get_args(annotation)[0])
     inner = getattr(annotation, "__value__", None) or getattr(annotation, "__supertype__", None)
-    return _bare(_bound(inner, annotation)) if inner else annotation
+    return bare(_bound(inner, annotation)) if inner else annotation
 
 
 def _bound(hint: Any, owner: Any) -> Any:

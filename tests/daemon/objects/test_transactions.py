@@ -7,7 +7,7 @@ import math
 import os
 import time
 from itertools import islice
-from typing import assert_type
+from typing import Literal, assert_type
 
 import pytest
 
@@ -247,26 +247,27 @@ def test_misuse_is_refused_before_anything_is_logged(group, values):
     assert len(group.log) == count
 
 
-def test_one_transaction_has_several_types_and_overlooks_no_value(group, values):
+def test_one_transaction_has_several_types_and_lists_only_one(group, values):
     def open_account(tx):
         tx.of(Account).set("ann", Account(move(tx), set()))
         return tx.of(Account).items("an")
 
     assert values.transact(open_account) == {"ann": Account(0, set())}
     assert (values.get("b"), SyncDict(group, Account).get("ann").balance) == (10, 0)
-    for read in lambda tx: tx.items(), lambda tx: tx.get("ann"):
-        with pytest.raises(UndecodableValue, match="'ann'"):
-            values.transact(read)
+    assert values.transact(lambda tx: tx.items()) == {"a": 0, "b": 10}
+    with pytest.raises(UndecodableValue, match="'ann'"):
+        values.transact(lambda tx: tx.get("ann"))
     with pytest.raises(InvalidArgument):
         values.transact(lambda tx: tx.of(Account).set("ann", 1))
 
 
-def test_only_a_transaction_that_asks_for_undecodable_values_continues_without_them(group, values):
+def test_only_a_transaction_that_asks_for_undecodable_values_continues_without_them(group):
     def count(tx):
         listing = tx.items("seat/")
         tx.set("count", len(listing) + len(listing.undecodable))
 
-    SyncDict(group, str).set("seat/1", "taken")
+    values = SyncDict(group, Literal[0, 1])
+    SyncDict(group, int).set("seat/1", 2)
     for blind in lambda tx: tx.set("count", len(tx.items())), lambda tx: tx.items()["seat/1"]:
         with pytest.raises(UndecodableValue, match="seat/1"):
             values.transact(blind)

@@ -1,0 +1,79 @@
+"""Which of the values that `tx.items` cannot decode stop a transaction."""
+
+from dataclasses import make_dataclass
+from enum import Enum
+from typing import Literal, NamedTuple
+
+import msgspec
+import pytest
+from pydantic import RootModel, create_model
+
+from rafterd.objects import DictState2, SyncDict, UndecodableValue
+from tests.daemon.objects.kit import Local
+
+Status = Literal["booked", "paid"]
+
+
+def model(name, fields):
+    return create_model(name, **{key: (annotation, ...) for key, annotation in fields})
+
+
+def stops(declared, value, written=None):
+    group = Local(DictState2)
+    SyncDict(group, written or type(value)).set("seat/1", value)
+
+    def count(tx):
+        tx.of(int).set("count", len(tx.items("seat/")))
+
+    try:
+        SyncDict(group, declared).transact(count)
+    except UndecodableValue:
+        assert SyncDict(group, int).get("count") is None
+        return True
+    assert SyncDict(group, int).get("count") == 0
+    return False
+
+
+@pytest.mark.parametrize("define", [make_dataclass, msgspec.defstruct, model])
+def test_a_newer_record_stops_a_transaction_and_another_kind_of_record_does_not(define):
+    def record(**fields):
+        return define("Record", [(key, type(each)) for key, each in fields.items()])(**fields)
+
+    booking = define("Booking", [("kind", Literal["seat"]), ("id", int), ("status", Status)])
+    for value, is_newer in (
+        (record(kind="seat", id=1, status="held"), True),
+        (record(kind="seat", id="b7", status="paid", note=""), True),
+        (record(kind="meal", id=1, status="cooked"), False),
+        (record(kind="seat", id=1, price=5), False),
+        (7, False),
+        ("text", False),
+        (b"\xff\n", False),
+    ):
+        assert stops(booking, value) == is_newer
+        assert stops(list[booking | None], [value], list[type(value)]) == is_newer
+        assert stops(dict[str, booking], {"a": value}, dict[str, type(value)]) == is_newer
+        assert not stops(bool, value)
+
+
+def test_a_new_member_of_an_enumeration_stops_a_transaction():
+    class Row(NamedTuple):
+        seat: int
+        status: Status
+
+    for declared in Status, Enum("State", {"PAID": "paid"}):
+        assert [stops(declared, each) for each in ("held", 7)] == [True, False]
+    for declared in Row, tuple[int, Status]:
+        assert [stops(declared, each) for each in ([1, "held"], [1, 2], [1])] == [
+            True,
+            False,
+            False,
+        ]
+
+
+def test_a_union_of_records_is_stopped_only_by_its_own_kinds():
+    either = RootModel[model("A", [("balance", int)]) | model("B", [("status", Status)])]
+    assert stops(either, model("B", [("status", str)])(status="held"))
+    assert not stops(either, model("C", [("name", str)])(name="ann"))
+    tagged = msgspec.defstruct("Seat", [("id", int)], tag=True)
+    assert stops(tagged, {"type": "Seat", "number": 1})
+    assert not stops(tagged, {"type": "Meal", "id": 1})
