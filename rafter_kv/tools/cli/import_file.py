@@ -20,12 +20,9 @@ from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.file_reader import (
     COMMANDS,
     FUNCTIONS,
-    MODULE_KEYS,
-    NAMED_KEYS_MAX,
     Entry,
     RdbFile,
 )
-from rafter_kv.data.rdb.values import BloomData
 from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.output import Output, escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -41,6 +38,7 @@ from rafter_kv.tools.importing.import_check import (
     fault_text,
     name_omissions,
     refusal_of,
+    supported,
     unsupported_text,
 )
 from rafter_kv.tools.importing.importer import ImportCounts, Importer, load_libraries
@@ -196,22 +194,24 @@ def _import(
         dump.libraries.clear()
 
     @cache
-    def skips_filters() -> bool:
-        if connect is None or not may_skip:
-            return False
+    def takes_filters() -> bool:
+        if connect is None:
+            return True
         with connect(0) as target:
-            return not has_filters(target)
+            return has_filters(target)
 
     with ExitStack() as files, receiver:
         try:
-            dump, size_bytes, is_checked = _open_dump(name, choice, files, may_skip or dry_run)
+            dump, size_bytes, is_checked = _open_dump(
+                name, choice, files, may_skip or dry_run, takes_filters
+            )
         except (RdbError, OSError) as error:
             fail(f"{report.name}: {fault_text(error)}; nothing was imported")
         check = files.enter_context(eviction_check(connect))
         try:
             with shown_progress(report.name, size_bytes) as progress:
                 _read(
-                    dump, choice, receiver, check, take_libraries, skips_filters, progress, report
+                    dump, choice, receiver, check, take_libraries, takes_filters, progress, report
                 )
                 receiver.finish()
         except RafterError:
@@ -233,11 +233,11 @@ def _import(
 
 
 def _open_dump(
-    name: str, choice: _Choice, files: ExitStack, may_skip: bool
+    name: str, choice: _Choice, files: ExitStack, may_skip: bool, takes_filters: Callable[[], bool]
 ) -> tuple[Dump, int | None, bool]:
     """Return a dump, its length if known, and whether it was checked: a pipe cannot be."""
     if os.path.isdir(name) or name.endswith(".manifest"):
-        return _open_append_only(name, choice, files, may_skip), None, True
+        return _open_append_only(name, choice, files, may_skip, takes_filters), None, True
     opened, size_bytes = files.enter_context(opened_input(name))
     if size_bytes is None:
         return RdbFile(opened, is_chosen=choice.has), None, False
@@ -245,17 +245,19 @@ def _open_dump(
     if opened.read(1) not in (b"*", b"#"):
         opened.seek(start)
         file = RdbFile(opened, size_bytes, is_chosen=choice.has)
-        check_entries(choice.entries(file))
+        check_entries(supported(file, choice.entries(file), takes_filters))
         if not file.passed_over[COMMANDS]:
             check_omissions(file, may_skip)
             opened.seek(start)
             return RdbFile(opened, size_bytes, is_chosen=choice.has), size_bytes, True
     if not os.path.isfile(name):
         raise RdbError(_NOT_LOCAL)
-    return _open_append_only(name, choice, files, may_skip), None, True
+    return _open_append_only(name, choice, files, may_skip, takes_filters), None, True
 
 
-def _open_append_only(name: str, choice: _Choice, files: ExitStack, may_skip: bool) -> Dump:
+def _open_append_only(
+    name: str, choice: _Choice, files: ExitStack, may_skip: bool, takes_filters: Callable[[], bool]
+) -> Dump:
     # Imported here: it brings all data commands, which is slow.
     from rafter_kv.tools.importing.append_only import AppendOnly, listed_files
 
@@ -264,7 +266,7 @@ def _open_append_only(name: str, choice: _Choice, files: ExitStack, may_skip: bo
     if name.endswith((".base.aof", ".incr.aof")):
         raise RdbError("this is only a part of an append-only directory: import the directory")
     dump = AppendOnly([files.enter_context(each.open("rb")) for each in paths], choice.has)
-    check_entries(choice.entries(dump))
+    check_entries(supported(dump, choice.entries(dump), takes_filters))
     check_omissions(dump, may_skip)
     return dump
 
@@ -276,7 +278,6 @@ class _Report:
     name: str
     outcome: ImportCounts
     expired: int = 0
-    skipped_filters: int = 0
     libraries: int = 0
     passed_over: Mapping[str, int] = field(default_factory=dict)
     fault: str = ""
@@ -304,11 +305,6 @@ class _Report:
             complain(f"{outcome.existing:,} existing keys were kept; --replace overwrites them")
         if self.expired:
             complain(f"{self.expired:,} keys have expired")
-        if self.skipped_filters:
-            complain(
-                f"{self.skipped_filters:,} Bloom filters were left out; finalize the cluster's "
-                "upgrade, and run the import again"
-            )
         if self.libraries:
             complain(f"{self.libraries:,} function libraries loaded")
         for key, reason in outcome.failures:
@@ -326,7 +322,7 @@ def _read(
     receiver: Importer | _DryRun,
     check: EvictionCheck,
     take_libraries: Callable[[Dump], None],
-    skips_filters: Callable[[], bool],
+    takes_filters: Callable[[], bool],
     progress: Progress,
     report: _Report,
 ) -> None:
@@ -334,17 +330,14 @@ def _read(
     now_ms = time.time() * 1000
     try:
         report.passed_over = file.passed_over
-        for keys, (entry, database) in enumerate(choice.entries(file), 1):
+        for keys, (entry, database) in enumerate(
+            supported(file, choice.entries(file), takes_filters), 1
+        ):
             if file.libraries:
                 take_libraries(file)
             progress(keys, file.offset)
             if entry.expires_ms is not None and entry.expires_ms <= now_ms:
                 report.expired += 1
-            elif isinstance(entry.value, BloomData) and skips_filters():
-                file.passed_over[MODULE_KEYS] += 1
-                report.skipped_filters += 1
-                if report.skipped_filters <= NAMED_KEYS_MAX:
-                    complain(f"not imported: {escaped(entry.key)}")
             else:
                 receiver.add(entry, database)
                 check.add(entry, database)
