@@ -173,7 +173,12 @@ class IdTable:
             first = ids[-1] + 1
             yield from ids
 
-    def share(self, entry_id: Any, value: Any, replaced: Replaced) -> None:  # noqa: ANN401
+    def share(
+        self,
+        entry_id: Any,  # noqa: ANN401 - compiled code would copy an int
+        value: object,
+        replaced: Replaced,
+    ) -> None:
         """Use equal objects for an ID that is present, and for its value."""
         number = bisect_right(self._bases, entry_id)
         if self.chunks[number].generation != self._generation:
@@ -198,7 +203,7 @@ class IdTable:
         self.chunks.append(Chunk(self._generation, [entry_id], [value]))
         self._count += 1
 
-    def _insert(self, chunk: Chunk, at: int, entry_id: int, value: Any) -> None:  # noqa: ANN401
+    def _insert(self, chunk: Chunk, at: int, entry_id: int, value: object) -> None:
         if len(chunk.ids) == _TRACKED_MAX:
             chunk.untrack()
         chunk.ids.insert(at, entry_id)
