@@ -11,10 +11,13 @@ from rafter_kv.data.commands.declare import GROW_FAST, READ_FAST, VARIES, WRITE_
 from rafter_kv.data.commands.hash_access import read_hash, take_hash
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.values.columns import encode_exactly
-from rafter_kv.data.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_expiring
+from rafter_kv.data.values.expiring_hash import (
+    DEADLINE_MAX,
+    ExpiringHash,
+    as_expiring,
+    with_packed_deadline,
+)
 from rafter_kv.data.values.hash_value import HashValue
-from rafter_kv.data.values.packed_array import decode
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import Arguments, CommandError, PagedArray, Result, invalid_expire, printable
 
@@ -51,6 +54,10 @@ class FieldOptions:
         self.time_at = 0
         """The position of the time, 0 if there is none."""
         self.deadline_ms = 0
+
+    def sets_one_deadline(self, now_ms: int) -> bool:
+        """Return whether a single field gets a future deadline, without a condition."""
+        return self.deadline_ms > now_ms and not self.condition and self.end == self.first + 1
 
 
 def parse_fields(arguments: Arguments, now_ms: int) -> FieldOptions:
@@ -268,16 +275,13 @@ def _expire_packed(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
     if index is None or (index.get(keyspace.table.bucket_of(key), key) or 0) <= now_ms:
         return None
     options = parse_fields(arguments, now_ms)
-    if options.deadline_ms <= now_ms or options.condition or options.end != options.first + 1:
+    if not options.sets_one_deadline(now_ms):
         return None
-    items, field = decode(value.data), arguments[options.first]
-    for at in range(1, len(items), 3):
-        name: bytes = items[at]
-        if name == field:
-            items[at + 2] = options.deadline_ms
-            keyspace.replace(key, PackedCollection(value.number, encode_exactly(items)), b"hexpire")
-            return [items[at + 1] if arguments[0] == b"HGETEX" else 1]
-    return None
+    changed = with_packed_deadline(value.data, arguments[options.first], options.deadline_ms)
+    if changed is None:
+        return None
+    keyspace.replace(key, PackedCollection(value.number, changed[0]), b"hexpire")
+    return [changed[1] if arguments[0] == b"HGETEX" else 1]
 
 
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
@@ -315,7 +319,14 @@ def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if result is not None:
         return result
     fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
-    write = _Write(keyspace, arguments[1], fields, parse_fields(arguments, now_ms), now_ms)
+    options = parse_fields(arguments, now_ms)
+    if isinstance(fields, ExpiringHash) and options.sets_one_deadline(now_ms):
+        value = fields.get_at(arguments[options.first], now_ms)
+        if value is not None:
+            fields.set_deadline(arguments[options.first], options.deadline_ms)
+            keyspace.changed(arguments[1], fields, b"hexpire")
+            return [value if arguments[0] == b"HGETEX" else 1]
+    write = _Write(keyspace, arguments[1], fields, options, now_ms)
     return run_inline(write.each_field(arguments))
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
+from mypy_extensions import i64
+
 from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
 from rafter_kv.data.values.bucket import DictBucket
 from rafter_kv.data.values.collection import packed_memory
 from rafter_kv.data.values.columns import encode_exactly
 from rafter_kv.data.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
-from rafter_kv.data.values.packed_array import decode
+from rafter_kv.data.values.packed_array import decode, encode, end_of, first_offset, string_at
 from rafter_kv.data.values.relocation import Relocation, relocated
 from rafter_kv.data.values.sorted_set import SORTED_AT_ONCE_MAX, SortedSet
 from rafter_kv.data.values.table import Table
@@ -23,6 +25,8 @@ _PACKED_FIELDS_MAX: Final = 12
 """Unpacking builds the index of deadlines, so larger hashes keep it while they are idle."""
 _ARRAYS_BYTES: Final = 900
 _UNKNOWN: Final = -1
+_UINT_8: Final = 0xCC
+"""The msgpack type; the next three have 2, 4 and 8 bytes."""
 _PENDING_MAX: Final = 32
 """The changes that a draft keeps out of its index; they enter it in one step."""
 
@@ -253,3 +257,42 @@ def as_expiring(fields: HashValue) -> ExpiringHash:
     converted = ExpiringHash()
     converted.adopt(fields)
     return converted
+
+
+def first_packed_deadline(data: bytes) -> int:
+    """Return the earliest deadline in a result of `as_array`, or 0, without decoding it."""
+    first_ms: i64 = 0
+    at: i64 = _number_end(data, first_offset(data))
+    while at < len(data):
+        at = end_of(data, end_of(data, at))
+        end: i64 = _number_end(data, at)
+        deadline_ms: i64 = 0
+        if end - at > 1:
+            at += 1
+        while at < end:
+            deadline_ms = deadline_ms << 8 | data[at]
+            at += 1
+        if deadline_ms and (not first_ms or deadline_ms < first_ms):
+            first_ms = deadline_ms
+    return first_ms
+
+
+def with_packed_deadline(data: bytes, field: bytes, deadline_ms: int) -> tuple[bytes, bytes] | None:
+    """Return a result of `as_array` with a field's new deadline, and its value; None without it."""
+    item = encode(field)
+    size: i64 = len(item)
+    at: i64 = _number_end(data, first_offset(data))
+    while at < len(data):
+        value_at: i64 = end_of(data, at)
+        begin: int = end_of(data, value_at)
+        end: int = _number_end(data, begin)
+        may_match = value_at - at == size and data[value_at - 1] == item[size - 1]
+        if may_match and string_at(data, at) == field:
+            return data[:begin] + encode(deadline_ms) + data[end:], string_at(data, value_at)
+        at = end
+    return None
+
+
+def _number_end(data: bytes, at: i64) -> i64:
+    kind: i64 = data[at]
+    return at + 1 if kind < _UINT_8 else at + 1 + (1 << (kind - _UINT_8))

@@ -2,7 +2,8 @@
 
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
 between are tuples or, if their elements are short, one `packed_array`. So a fork shares nearly all.
-The ends of an idle list are arrays too, which the first few commands change in place.
+The ends of an idle list are arrays too, which the first few commands change in place. A long list
+that scripts write keeps its ends short, since each script copies them.
 
 Chunk boundaries are not replicated state: they may differ between replicas.
 """
@@ -108,7 +109,8 @@ Chunk: TypeAlias = list[bytes] | tuple[bytes, ...] | PackedChunk
 CHUNK_MEMBERS: Final = 512
 """Elements in a chunk between the ends, nearly; a chunk has less than twice as many."""
 
-
+_SHORT_END_MEMBERS: Final = 32
+"""A short end is cut back to this length when it has grown to twice as much."""
 _TRACKED_MAX: Final = 16
 """A chunk is `untracked` from this length on; for a short queue that does not pay off."""
 
@@ -125,7 +127,7 @@ _CHUNK_PART: Final = "chunk"
 class ListValue(Collection):
     """Elements, all bytes, at the indexes 0 to len - 1. Indexes are never negative here."""
 
-    __slots__ = ("_bytes", "_chunks", "_count", "_uses")
+    __slots__ = ("_bytes", "_chunks", "_count", "_is_drafted", "_uses")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         super().__init__()
@@ -134,6 +136,7 @@ class ListValue(Collection):
         self._count = 0
         self._bytes = 0
         self._uses = 0  # changes of packed ends
+        self._is_drafted = False
         for element in elements:
             self.push(element, at_left=False)
 
@@ -192,6 +195,8 @@ class ListValue(Collection):
 
     def push(self, value: bytes, at_left: bool) -> None:
         """Add an element at either end."""
+        if self._is_drafted:
+            self._shorten_end(at_left)
         self._count += 1
         self._bytes += len(value)
         packed = self._packed_end(at_left)
@@ -219,6 +224,8 @@ class ListValue(Collection):
 
     def pop(self, at_left: bool) -> bytes:
         """Remove the first or the last element. The list must not be empty."""
+        if self._is_drafted:
+            self._shorten_end(at_left)
         packed = self._packed_end(at_left)
         if packed is not None and packed.count > 1:
             kept, (value,) = packed.without(0 if at_left else packed.count - 1, 1)
@@ -240,6 +247,8 @@ class ListValue(Collection):
         The cost is proportional to the smaller of the removed and the kept elements, plus the
         removed chunks.
         """
+        if self._is_drafted:
+            self._shorten_end(at_left)
         chunks = self._chunks
         count = min(count, self._count)
         whole, rest = 0, count
@@ -314,13 +323,15 @@ class ListValue(Collection):
 
     def remove(self, value: bytes, count: int, from_left: bool) -> Incremental[int]:
         """Remove the first or the last `count` elements that equal `value`; return how many."""
+        if self._is_drafted:
+            self._shorten_end(from_left)
         chunks = self._chunks
         rest = count
         changed: list[int] = []
         for step in range(len(chunks)):
             number = step if from_left else len(chunks) - 1 - step
             chunk = chunks[number]
-            if isinstance(chunk, tuple) and rest == 1 and not step:  # `fork` has frozen it
+            if rest == 1 and not step and self._is_cheap_to_open(chunk):
                 chunk = self._end(from_left)
             if isinstance(chunk, list) and rest == 1 and len(chunk) > 1:  # a queue in use
                 at = 0 if from_left else len(chunk) - 1
@@ -396,6 +407,12 @@ class ListValue(Collection):
         other._count, other._bytes = self._count, self._bytes
         return other
 
+    def draft(self) -> ListValue:
+        """Return a fork for uncommitted writes. The next changes make further drafts cheap."""
+        other = self.fork()
+        self._is_drafted = other._is_drafted = self._count >= 2 * CHUNK_MEMBERS
+        return other
+
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[element, …]`."""
         return self._parts(False)
@@ -456,6 +473,25 @@ class ListValue(Collection):
 
     def allocations(self) -> list[Sized]:
         return [*self._chunks]
+
+    def _shorten_end(self, at_left: bool) -> None:
+        """Divide the first or the last chunk if it is long. The rest may join its neighbour."""
+        chunks = self._chunks
+        chunk = chunks[0 if at_left else -1]
+        if len(chunk) < 2 * _SHORT_END_MEMBERS or self._count < 2 * CHUNK_MEMBERS:
+            return
+        rest, end = _divided(chunk, at_left)
+        inner, count = chunks[1 if at_left else -2] if len(chunks) > 1 else None, 1
+        if inner is not None and len(inner) + len(rest) <= CHUNK_MEMBERS:
+            rest, count = _merged(rest, inner) if at_left else _merged(inner, rest), 2
+        if at_left:
+            chunks[:count] = [untracked(end), rest]
+        else:
+            chunks[-count:] = [rest, untracked(end)]
+
+    def _is_cheap_to_open(self, chunk: Chunk) -> bool:
+        is_short_end = self._is_drafted and len(chunk) < 2 * _SHORT_END_MEMBERS
+        return is_short_end or isinstance(chunk, tuple)
 
     def _packed_end(self, at_left: bool) -> PackedChunk | None:
         """Return the first or the last chunk, if the next change should leave it packed."""
@@ -554,12 +590,36 @@ def _without(chunk: Chunk, indexes: list[int]) -> Chunk:
     return _sealed(elements)
 
 
+def _divided(chunk: Chunk, at_left: bool) -> tuple[Chunk, list[bytes]]:
+    """Return a chunk without a short end, and that end."""
+    start = 0 if at_left else len(chunk) - _SHORT_END_MEMBERS
+    if isinstance(chunk, PackedChunk):
+        kept, end = chunk.without(start, _SHORT_END_MEMBERS)
+        return kept, end
+    elements = [*_elements(chunk)]
+    end = elements[start : start + _SHORT_END_MEMBERS]
+    del elements[start : start + _SHORT_END_MEMBERS]
+    return _sealed(elements), end
+
+
+def _merged(left: Chunk, right: Chunk) -> Chunk:
+    if (
+        isinstance(left, PackedChunk)
+        and isinstance(right, PackedChunk)
+        and packed_array.is_dense(left.data) == packed_array.is_dense(right.data)
+    ):
+        at, items = len(left.data), right.data[right.offset(0) :]
+        data = spliced(left.data, at, at, items, right.count, right.size_bytes)
+        return PackedChunk(left.count + right.count, left.size_bytes + right.size_bytes, data)
+    return _sealed([*_elements(left), *_elements(right)])
+
+
 def _joined(chunks: list[Chunk]) -> list[Chunk]:
     """Return chunks without the empty ones, small neighbours put together."""
     joined: list[Chunk] = []
     for chunk in chunks:
-        if joined and len(joined[-1]) + len(chunk) <= CHUNK_MEMBERS:
-            joined[-1] = _sealed([*_elements(joined[-1]), *_elements(chunk)])
+        if joined and 0 < len(chunk) <= CHUNK_MEMBERS - len(joined[-1]):
+            joined[-1] = _merged(joined[-1], chunk)
         elif len(chunk):
             joined.append(tuple(chunk) if isinstance(chunk, list) else chunk)
     return joined

@@ -19,6 +19,7 @@ from rafter_kv.data.values.collection import (
     Value,
 )
 from rafter_kv.data.values.columns import encode_exactly
+from rafter_kv.data.values.expiring_hash import first_packed_deadline
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_array import (
@@ -63,10 +64,7 @@ class PackedCollection(Collection):
         return _OBJECT_BYTES + len(self.data)
 
     def first_deadline_ms(self) -> int:
-        if self.number != EXPIRING_HASH:
-            return 0
-        deadlines: list[int] = decode(self.data)[3::3]
-        return min([each for each in deadlines if each], default=0)
+        return first_packed_deadline(self.data) if self.number == EXPIRING_HASH else 0
 
     def unpack(self) -> Collection:
         """Return the collection that was packed."""

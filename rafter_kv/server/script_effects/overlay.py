@@ -47,6 +47,7 @@ from rafter_kv.data.types.data_type import EXPIRING_HASH
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import UNSORTED_MAX, SortedSet
@@ -144,7 +145,7 @@ class AppliedState(Base):
             return value, keyspace.deadline_ms(key)
         if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
             value.order()  # otherwise each clone would sort the members again
-        if isinstance(value, ExpiringHash):
+        if isinstance(value, (ExpiringHash, ListValue)):
             return value.draft(), keyspace.deadline_ms(key)
         value.readers += 1  # the clone must not take over its storage
         clone = value.fork()

@@ -2,7 +2,12 @@ from random import Random
 
 import pytest
 
-from rafter_kv.data.values.expiring_hash import ExpiringHash
+from rafter_kv.data.values.expiring_hash import (
+    DEADLINE_MAX,
+    ExpiringHash,
+    first_packed_deadline,
+    with_packed_deadline,
+)
 from rafter_kv.data.values.packed_collection import pack
 from rafter_kv.results import finish
 
@@ -93,3 +98,19 @@ def test_a_deadline_changes_in_a_draft_and_then_in_its_source_without_a_copy() -
     for each in (fields.draft(), fields):
         each.set_deadline(b"700", 800)
         assert [*map(id, each.allocations())] == [*map(id, before)]
+
+
+def test_a_deadline_changes_in_a_packed_hash_as_in_an_unpacked_one() -> None:
+    fields, random = ExpiringHash(), Random(1)
+    names = [b"", b"a1", b"b1", b"\xcf", b"n" * 300, b"last"]
+    for count, name in enumerate(names, 1):
+        fields.put(name, name + b"v")
+        for deadline_ms in (DEADLINE_MAX, 1 << 32, 1 << 16, 256, 204, 127, 1, DEADLINE_MAX) * 2:
+            data, field = fields.as_array() or b"", random.choice(names[:count])
+            assert first_packed_deadline(data) == fields.first_deadline_ms()
+            assert with_packed_deadline(data, b"v", 5) is None
+            fields.set_deadline(field, deadline_ms)
+            assert with_packed_deadline(data, field, deadline_ms) == (
+                fields.as_array(),
+                field + b"v",
+            )

@@ -1,6 +1,7 @@
 import gc
 from collections.abc import Callable
 from itertools import chain
+from random import Random
 
 import msgpack
 import pytest
@@ -224,3 +225,44 @@ def test_a_removal_at_the_end_of_a_fork_does_not_pack_that_end() -> None:
     assert finish(removed.remove(popped.pop(at_left=False), 1, from_left=False)) == 1
     assert content(removed) == content(elements)[:-1]
     assert removed.memory_bytes == popped.memory_bytes
+
+
+@pytest.mark.parametrize("at_left", [False, True])
+@pytest.mark.parametrize("size_bytes", [1, 8, 200])
+def test_the_drafts_of_a_queue_copy_few_elements_and_its_chunks_stay_long(
+    at_left: bool, size_bytes: int
+) -> None:
+    elements = filled(3000, size_bytes)
+    before = content(elements)
+    elements.draft()
+    for turn in range(3000):
+        elements.push(elements.pop(at_left), not at_left)
+        known = {*map(id, elements.allocations())}
+        assert (
+            sum(len(each) for each in elements.draft().allocations() if id(each) not in known) < 130
+        )
+        assert len(known) < 12
+        if not turn % 50:
+            elements.compact()
+    assert content(elements) == before
+
+
+def test_a_list_and_its_drafts_hold_what_a_python_list_would() -> None:
+    elements, random = filled(2500), Random(1)
+    model = content(elements)
+    for _ in range(250):
+        count, side = random.choice([1, 1, 31, 70]), random.random() < 0.5
+        steps = (
+            push(2 * count, side, 3), pop(count, side), cut(count, side),
+            remove(model[random.randint(-40, 40)], count, side),
+            change(random.choice([0.001, 0.999]), b"text", count),
+            lambda each, _: each.compact(),
+        )  # fmt: skip
+        step, draft = random.choice(steps), elements.draft()
+        step(draft, model.copy())
+        step(elements, model)
+        assert content(draft) == content(elements) == model
+        assert elements.size_bytes == EMPTY_BYTES + ELEMENT_BYTES * len(model) + len(
+            b"".join(model)
+        )
+        assert not any(isinstance(each, list) for each in elements.allocations()[1:-1])
