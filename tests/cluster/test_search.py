@@ -214,6 +214,28 @@ def test_a_user_changes_only_the_indexes_and_aliases_of_its_own_keys(
     assert found(client, "theirs") == [*"ab"]
 
 
+@pytest.mark.parametrize(
+    ("rules", "reply"),
+    [
+        (["~*:own:*"], b"OK"),
+        (["%W~[ab]:*"], b"OK"),
+        (["~a:*", "(~b:* +@search)"], b"OK"),
+        (["~a:*", "(~b:* +get)"], "refused"),
+        (["~?:own:", "~?:own:1*", "~[ac]:*"], "refused"),
+    ],
+)
+def test_any_patterns_that_cover_its_keys_let_a_user_change_an_index(
+    served: Cluster, client: redis.Redis, rules: list[str], reply: object
+) -> None:
+    ask(client, "FT.CREATE", "own", "PREFIX", "2", "a:own:", "b:own:", "SCHEMA", "t", "TAG")
+    client.execute_command("ACL", "SETUSER", "u", "reset", "on", ">secret", "+@all", *rules)
+    with redis.Redis(
+        port=served[1].client_port, username="u", password="secret", protocol=2
+    ) as user:
+        assert [*in_each_context(user, "FT.ALIASUPDATE", "a", "own")] == [reply] * 3
+        assert next(in_each_context(user, "FT.DROPINDEX", "own")) == reply
+
+
 def test_a_tracked_script_leaves_its_transaction_the_access_to_indexes(
     served: Cluster, client: redis.Redis
 ) -> None:

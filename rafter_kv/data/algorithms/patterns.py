@@ -104,6 +104,11 @@ class Pattern:
             return _backtrack(self._tokens, key)
         return finish(self._search(key))
 
+    def covered(self, prefixes: list[bytes]) -> Generator[int, None, list[bytes]]:
+        """Return the prefixes that match whatever follows them."""
+        is_open = bool(self._kinds) and self._kinds[-1] == _IS_STAR
+        return self.select(prefixes if is_open else [])
+
     def select(self, keys: list[bytes]) -> Generator[int, None, list[bytes]]:
         """Return the keys that match, incrementally whatever their number and length."""
         if self._prefix == b"":

@@ -32,7 +32,7 @@ from rafter_kv.data.json.path_syntax import (
     Name,
     Path,
     Query,
-    has_filter,
+    has_comparison,
     may_match_several,
     parse_path,
 )
@@ -64,8 +64,8 @@ command: Final = json_commands(growth=Multiplies(has_wildcards))
 
 
 def _access(arguments: Arguments) -> Access:
-    """Require read access for a filter, since the reply shows whether it has matched."""
-    return Access.READ_WRITE if any(map(has_filter, arguments[2::3])) else Access.WRITE
+    """Require read access for a comparison, since the reply shows whether it has matched."""
+    return Access.READ_WRITE if any(map(has_comparison, arguments[2:3])) else Access.WRITE
 
 
 @command(b"JSON.SET", -4, GROW, "8.0.0", "Sets the JSON values at a path.", PER_DOCUMENT,

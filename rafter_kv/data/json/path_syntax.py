@@ -32,7 +32,7 @@ _NAME: Final = re.compile(rb"""[^\x00-\x20.\[\]()*?,'"=!<>&|]+""")
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 _QUOTED: Final = re.compile(rb""""[^"\\]*(?:\\.[^"\\]*)*"|'[^'\\]*(?:\\.[^'\\]*)*'""", re.DOTALL)
 _QUOTED_PART: Final = re.compile(rb"\\u[0-9a-fA-F]{4}|\\.|[\"\x00-\x1f]", re.DOTALL)
-_UP_TO_FILTER: Final = re.compile(rb"""(?:[^?'"]|%b)*\?""" % _QUOTED.pattern, re.DOTALL)
+_UP_TO_OPERATOR: Final = re.compile(rb"""(?:[^=<>'"]|%b)*[=<>]""" % _QUOTED.pattern, re.DOTALL)
 _SEVERAL: Final = re.compile(rb"[*?,:]|\.\.")
 _WORD: Final = re.compile(rb"true|false|null")
 _OPERATOR: Final = re.compile(rb"==|!=|<=|>=|=~|<|>")
@@ -159,9 +159,9 @@ def may_match_several(text: bytes) -> bool:
     return len(text) > PATH_BYTES_MAX or _SEVERAL.search(text) is not None
 
 
-def has_filter(text: bytes) -> bool:
-    """Return whether a path, if it is valid, has a filter. It is not parsed."""
-    return len(text) <= PATH_BYTES_MAX and b"?" in text and _UP_TO_FILTER.match(text) is not None
+def has_comparison(text: bytes) -> bool:
+    """Return whether a path, if it is valid, has a filter that compares. It is not parsed."""
+    return len(text) <= PATH_BYTES_MAX and b"?" in text and _UP_TO_OPERATOR.match(text) is not None
 
 
 def _parsed(text: bytes) -> Path:

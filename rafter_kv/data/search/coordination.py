@@ -142,14 +142,14 @@ def _concluding(
 
 
 def checking(
-    groups: Groups, command: Arguments, positions: tuple[int, ...], grants: bytes
+    groups: Groups, command: Arguments, positions: tuple[int, ...], grants: bytes, patterns: bytes
 ) -> Incremental[None]:
     """Raise CommandError unless the grants cover the indexes that a command names at `positions`.
 
-    An unknown name is left to the command.
+    The encoded `patterns`, if any, grant further keys. An unknown name is left to the command.
     """
     for at in positions:
-        request = [REQUEST, CHECK, grants, b"", command[0], command[at]]
+        request = [REQUEST, CHECK, grants, patterns, command[0], command[at]]
         results = yield from groups.asking([request.copy() for _ in range(groups.count)])
         for result in results:
             if isinstance(result, str) and not result.endswith(NO_SUCH_INDEX):

@@ -9,7 +9,7 @@ MEASURE  Return [nil, statistics]. The caller has locked all groups.
 OPEN     Return [ticket, statistics].
 ANSWER   Answer the command by `context`, which is [ticket or nil, the statistics of all groups].
          The result is OUTDATED unless the answer has held since the ticket.
-CHECK    Only check the grants.
+CHECK    Only check the grants. `context` may list patterns that grant further keys.
 
 From feature level 6, a step may have the prefix IN_PORTIONS: see `portions`. Its result may then be
 PENDING, followed by a name. That is the `context` of two further steps, which need no command:
@@ -28,7 +28,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from rafter_kv.data.algorithms.patterns import literal_prefix
+from rafter_kv.costs import Incremental
+from rafter_kv.data.algorithms.patterns import literal_prefix, parse_pattern
 from rafter_kv.data.search.parts import decode, encode
 from rafter_kv.results import Arguments, CommandError
 
@@ -81,6 +82,16 @@ def pack_grants(permissions: Iterable[Iterable[bytes]]) -> bytes:
     """
     grants = [[p[:-1] for p in each if p == literal_prefix(p) + b"*"] for each in permissions]
     return b"" if any(b"" in prefixes for prefixes in grants) else encode(grants)
+
+
+def uncovered(patterns: bytes, prefixes: Sequence[bytes]) -> Incremental[list[bytes]]:
+    """Return the prefixes that may have keys which none of the encoded patterns matches."""
+    rest = {*prefixes}
+    for text in decode(patterns):
+        pattern = yield from parse_pattern(text)
+        covered = yield from pattern.covered(sorted(rest))
+        rest.difference_update(covered)
+    return sorted(rest)
 
 
 def check_grants(grants: bytes, prefixes: Sequence[bytes]) -> None:

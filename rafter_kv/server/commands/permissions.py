@@ -89,8 +89,6 @@ def _in_pages(spec: CommandSpec, command: list[bytes]) -> Iterator[tuple[Command
         for channels in pages_of(command[1:]):
             yield spec, [*command[:2], *channels]
     elif len(positions) > STEPS_PER_SLICE:
-        if not (spec.access is None or isinstance(spec.access, Access)):
-            spec = replace(spec, access=spec.access(command))  # once, not for each page
         for page in pages_of(positions):
             yield _with_keys_at(spec, [positions[0], *page[page[0] == positions[0] :]]), command
     else:
@@ -138,6 +136,12 @@ def _forbidden_key(user: User, spec: CommandSpec, command: list[bytes]) -> bytes
         # The keys of a SORT pattern are not known in advance.
         for position in spec.find_patterns(command):
             return command[position]
+    if user.limited_patterns and spec.key_step > 1 and callable(spec.access):
+        for at in spec.key_positions(command):  # each key is judged by its own arguments
+            own = [command[0], *command[at : at + spec.key_step]]
+            if not matches(command[at], key_access(spec, own)[0]):
+                return command[at]
+        return None
     access, later_access = key_access(spec, command) if user.limited_patterns else (0, 0)
     for key in spec.keys(command):
         if not matches(key, access):

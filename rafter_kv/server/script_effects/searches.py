@@ -19,6 +19,7 @@ from rafter_kv.costs import Incremental, keeping_result
 from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped
 from rafter_kv.data.search.coordination import Groups, checking, releasing, searching
+from rafter_kv.data.search.parts import encode
 from rafter_kv.data.search.portions import HOLD_SECONDS, PORTION_SECONDS
 from rafter_kv.data.search.protocol import (
     INTERRUPTED,
@@ -60,15 +61,20 @@ def grants_of(user: User | None, command: Arguments) -> bytes:
     """
     if user is None or not user.is_restricted:
         return b""
+    return pack_grants(_patterns_of(user, command))
+
+
+def _patterns_of(user: User, command: Arguments) -> list[list[bytes]]:
+    """Return the key patterns of each selector that allows a command."""
     access = READ
     if command[0] in INDEX_POSITIONS:
         access = WRITE if deletes_documents(command) else READ_WRITE
     names = (command[0], b"%b %b" % (command[0], b"".join(command[1:2]).lower()))
-    return pack_grants(
+    return [
         [*each.patterns, *[pattern for pattern, given in each.limited_patterns if given & access]]
         for each in (user, *user.selectors)
         if each.commands is None or not each.commands.isdisjoint(names)
-    )
+    ]
 
 
 class LockedGroups(Groups):
@@ -92,8 +98,10 @@ class LockedGroups(Groups):
     def refusal(self, fiber: Fiber, command: Arguments, user: User | None) -> str | None:
         """Return the error for a change of an index, unless the user has access to its keys."""
         try:
-            if grants := grants_of(user, command):
-                fiber.finish(checking(self, command, INDEX_POSITIONS[command[0]], grants))
+            if user is not None and (grants := grants_of(user, command)):
+                owned = [each for some in _patterns_of(user, command) for each in some]
+                patterns = b"" if deletes_documents(command) else encode(owned)
+                fiber.finish(checking(self, command, INDEX_POSITIONS[command[0]], grants, patterns))
         except CommandError as error:
             return error.line
         return None

@@ -35,22 +35,36 @@ def test_a_mistyped_rule_is_refused(rule: bytes) -> None:
 
 
 def may(rule: bytes, text: str) -> bool:
-    user, command = parse_user(b"app", [b"+@all", rule], COMMANDS), text.encode().split()
+    user, command = parse_user(b"app", [b"+@all", *rule.split()], COMMANDS), text.encode().split()
     forbidden = why_forbidden(user, COMMANDS[command[0]], command)
     assert finish(checking(user, COMMANDS[command[0]], command)) == forbidden
     return forbidden is None
 
 
-def test_a_json_filter_needs_read_access() -> None:
+def test_a_json_filter_that_compares_needs_read_access() -> None:
     many = "MSET" + " j $ 1" * STEPS_PER_SLICE + " k % 1"
     for form in ("SET k % 1 XX", "MERGE k % 1", "DEL k %", "FORGET k %", "CLEAR k %", many):
-        for path in ("$[?(@.pin>5)]", ".a[0,?@>5]", r"""$['\'"'][?@=='x']""", r"$['\\'][?@]"):
+        for path in ("$[?(@.pin>5)]", ".a[0,?@>5]", r"""$['\'"'][?@=='x']""", r"$['\\'][?@<1]"):
             text = "JSON." + form.replace("%", path)
             assert [may(rule, text) for rule in (b"%W~*", b"%R~*", b"~?")] == [False, False, True]
-        for path in ("$", "$..a[*]", "$['why?']", r'$["\"[?"]'):
+        for path in ("$", "$..a[*]", "$[?(@.a&&!@['<'])]", "$['why?']", r'$["\"[?"]'):
             assert may(b"%W~*", "JSON." + form.replace("%", path))
 
 
 def test_the_sizes_of_json_values_need_read_access() -> None:
     assert not may(b"%W~*", "JSON.DEBUG MEMORY k $.pin")
     assert may(b"%R~*", "JSON.DEBUG MEMORY k $.pin")
+
+
+def test_the_size_of_a_whole_document_needs_no_read_access() -> None:
+    for path in ("", "$", "."):
+        assert may(b"%W~k", f"JSON.DEBUG MEMORY k {path}")
+        assert not may(b"~other", f"JSON.DEBUG MEMORY k {path}")
+
+
+def test_a_json_filter_needs_read_access_only_to_its_own_key() -> None:
+    for count in (1, STEPS_PER_SLICE):
+        text = "JSON.MSET" + " log $ 1" * count + " own $[?@>5] 1"
+        assert may(b"%W~log ~own", text)
+        assert not may(b"~log %W~own", text)
+        assert not may(b"%R~log ~own", text)
