@@ -22,6 +22,8 @@ _CROWDED_SECONDS: Final = 0.005
 _MATCHED_SECONDS_MAX: Final = 0.02
 """Once the rest of an iteration takes `_CROWDED_SECONDS`, a queue that `keeps_up` gets twice as
 long, up to this. Otherwise a saturated loop would take on work faster than it finishes any."""
+_LASTING_SECONDS_MAX: Final = 0.1
+"""While the rest of each iteration takes even longer, the queue gets as long, up to this."""
 WAITING: Final = -(1 << 30)
 """Work yields this to be suspended until `Slices.wake`."""
 
@@ -54,6 +56,7 @@ class Slices:
         self._is_closed = False
         self.keeps_up = False
         self._left_seconds = 0.0  # when a turn has last left work
+        self._other_seconds = 0.0  # the rest of the last iteration that was matched
         self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
@@ -117,8 +120,10 @@ class Slices:
             self._left_seconds = self.now_seconds()
 
     def _match(self, other_seconds: float) -> None:
+        lasting_seconds = min(other_seconds, self._other_seconds, _LASTING_SECONDS_MAX)
+        self._other_seconds = other_seconds
         if other_seconds >= _CROWDED_SECONDS:
-            seconds = min(2 * other_seconds, _MATCHED_SECONDS_MAX)
+            seconds = max(min(2 * other_seconds, _MATCHED_SECONDS_MAX), lasting_seconds)
             self._end_seconds += seconds
             self._steps_left += int(STEPS_PER_TURN * seconds / TURN_SECONDS)
 

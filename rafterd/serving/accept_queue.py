@@ -9,12 +9,12 @@ newest, whose clients still wait, and closes those that have left after a mere h
 """
 
 import asyncio
-import functools
 import logging
 import select
 import socket
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from time import thread_time
 from typing import Final
 
@@ -29,9 +29,11 @@ logger = logging.getLogger(f"rafter.{__name__}")
 STARTS_MAX: Final = 64
 """Connections that one server starts in an iteration."""
 _ACCEPTS_MAX: Final = 256
+_POLLED_COUNT: Final = 16
 _STORM_COUNT: Final = 256
 """So many waiting connections are paced even if no commands queue."""
 _STARTS_PER_SECOND: Final = 500
+_LASTING_STARTS_PER_SECOND: Final = 1300
 _OLDEST_EVERY: Final = 4
 """One of so many paced starts goes to the oldest connection, which bounds its wait."""
 _PAUSE_SECONDS: Final = 0.002
@@ -41,7 +43,6 @@ _PEEK: Final = int(socket.MSG_PEEK | socket.MSG_DONTWAIT)
 _LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _GREETINGS: Final = commands_with(Trait.LOGS_IN) | {b"SELECT", b"READONLY"}
-_READINESS_CHECKS: Final = (b"PING", b"INFO")
 _CLIENT_GREETINGS: Final = (b"SETNAME", b"SETINFO")
 
 
@@ -49,7 +50,7 @@ class AcceptQueue:
     """The protocol factory of one server. `connect` returns the protocol of a connection.
 
     `free_count` returns how many more connections the shard may have, which bounds the queue.
-    While it `is_flooded`, further connections would only add refusals, so only the oldest start.
+    While it `refuses_in_time`, more connections start: they will not time out and come again.
     """
 
     def __init__(
@@ -58,19 +59,20 @@ class AcceptQueue:
         connect: Callable[[], asyncio.Protocol],
         is_overloaded: Callable[[], bool],
         free_count: Callable[[], int],
-        is_flooded: Callable[[], bool],
+        refuses_in_time: Callable[[], bool],
     ) -> None:
         self._loop = loop
         self._connect = connect
         self._is_overloaded = is_overloaded
         self._free_count = free_count
-        self._is_flooded = is_flooded
+        self._refuses_in_time = refuses_in_time
         self._listeners: list[socket.socket] = []
         self._waiting: deque[socket.socket] = deque()
         self._starting: set[asyncio.Task[object]] = set()
         self._is_scheduled = False
         self._cpu_seconds = 0.0  # up to which the starts are used
         self._paced_count = 0
+        self._greeting_digest = hash(b"")
 
     def watch(self, server: asyncio.Server) -> None:
         """Accept from the sockets of the server until `close`."""
@@ -110,18 +112,37 @@ class AcceptQueue:
 
     def _start_paced(self) -> None:
         waiting = self._waiting
-        count = int((thread_time() - self._cpu_seconds) * _STARTS_PER_SECOND)
-        self._cpu_seconds += count / _STARTS_PER_SECOND
-        for _ in range(_ACCEPTS_MAX):
-            if not (waiting and _has_left(waiting[0])):
-                break
-            waiting.popleft().close()
+        rate = _LASTING_STARTS_PER_SECOND if self._refuses_in_time() else _STARTS_PER_SECOND
+        count = int((thread_time() - self._cpu_seconds) * rate)
+        self._cpu_seconds += count / rate
+        self._close_departed()
         for _ in range(min(max(1, count), len(waiting), STARTS_MAX)):
             self._paced_count += 1
-            if not self._paced_count % _OLDEST_EVERY:
-                self._start(waiting.popleft())
-            elif not self._is_flooded():
-                self._start(waiting.pop())
+            self._start(waiting.pop() if self._paced_count % _OLDEST_EVERY else waiting.popleft())
+
+    def _close_departed(self) -> None:
+        """Close the oldest connections while their clients have left after a mere handshake."""
+        waiting = self._waiting
+        for _ in range(_ACCEPTS_MAX // _POLLED_COUNT):
+            oldest, poll = [*islice(waiting, _POLLED_COUNT)], select.poll()
+            for stream in oldest:
+                poll.register(stream, select.POLLRDHUP)
+            ended = dict(poll.poll(0))
+            for stream in oldest:
+                if stream.fileno() not in ended or not self._has_only_greeted(stream):
+                    return
+                waiting.popleft().close()
+
+    def _has_only_greeted(self, stream: socket.socket) -> bool:
+        try:
+            data = stream.recv(_PEEK_BYTES, _PEEK)
+        except OSError:
+            return True
+        digest = hash(data)  # the bytes may contain a password
+        if digest != self._greeting_digest and not _only_greets(data):
+            return False
+        self._greeting_digest = digest
+        return True
 
     def _start(self, stream: socket.socket) -> None:
         task = self._loop.create_task(self._loop.connect_accepted_socket(self._connect, stream))
@@ -135,28 +156,16 @@ class AcceptQueue:
             logger.warning(LogEvent("cannot accept client connection", error=error))
 
 
-def _has_left(stream: socket.socket) -> bool:
-    """Return whether a client has closed, and has sent nothing that outlasts its connection."""
-    poll = select.poll()
-    poll.register(stream, select.POLLRDHUP)
-    if not poll.poll(0):
-        return False
-    try:
-        data = stream.recv(_PEEK_BYTES, _PEEK)
-    except OSError:
-        return True
-    return data.startswith(_TLS_HANDSHAKE) or (len(data) < _PEEK_BYTES and _only_greets(data))
-
-
-@functools.lru_cache(maxsize=4)
 def _only_greets(data: bytes) -> bool:
+    """Return whether input has no command that outlasts its connection, or asks for anything."""
+    if data.startswith(_TLS_HANDSHAKE):
+        return True
     try:
         commands = RequestParser(_LIMITS).feed(data)
     except ProtocolError:
         return False
-    return all(
+    return len(data) < _PEEK_BYTES and all(
         name.upper() in _GREETINGS
-        or name.upper() in _READINESS_CHECKS
         or (name.upper() == b"CLIENT" and b"".join(rest[:1]).upper() in _CLIENT_GREETINGS)
         for name, *rest in commands
     )

@@ -119,7 +119,7 @@ class ClientListeners:
             connect,
             lambda: now_seconds() < clients.round_trips.overload_end_seconds,
             lambda: clients.connections_max - len(clients.connections),
-            lambda: clients.refusals.is_behind(now_seconds()),
+            clients.refusals.is_in_time,
         )
 
     def close(self) -> None:

@@ -211,3 +211,22 @@ def test_a_part_that_others_hold_stays_whole() -> None:
     shared = dict.fromkeys(range(100))
     assert sum(freeing([shared])) >= 100
     assert shared == dict.fromkeys(range(100))
+
+
+def test_a_queue_keeps_half_of_a_slow_loop_but_does_not_double_a_single_pause():
+    now, soon, turns = 0.0, [], []
+
+    def work():
+        nonlocal now
+        while True:
+            now += 0.001
+            yield 1
+
+    slices = Slices(soon.append, pytest.fail, lambda: now)
+    slices.keeps_up = True
+    slices.begin(work())
+    for other_seconds in [0, 0, 0.06, 0.06, 0.06]:
+        began = now = now + other_seconds
+        soon.pop()()
+        turns.append(now - began)
+    assert turns == pytest.approx([0, 0, 0.02, 0.06, 0.06], abs=0.002)

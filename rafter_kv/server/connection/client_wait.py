@@ -64,6 +64,12 @@ class ClientWait:
             )
         return self._is_in_vain
 
+    def patience_seconds(self, connection: ClientConnection) -> float:
+        """See `ClientConnection`."""
+        return connection.front_end.clients.patience.usable_seconds(
+            self._application_of(connection)
+        )
+
     def _application_of(self, connection: ClientConnection) -> int:
         self._application = self._application or application_of(
             connection.peer_address, connection.user.name, connection.library_name, connection.name

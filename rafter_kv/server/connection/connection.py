@@ -296,6 +296,9 @@ class RespConnection(ClientConnection):
         # Nobody would see the refusal of a command without a reply.
         return not any(isinstance(slot, SilentSlot) for slot in self._replies.slots)
 
+    def patience_seconds(self) -> float:
+        return self._wait.patience_seconds(self)
+
     def _resume(self) -> None:
         self._reader.resume(self)
 
@@ -348,6 +351,9 @@ class RespConnection(ClientConnection):
 
     def flush_replies(self) -> None:
         self._flusher.flush(self)
+
+    def reply_at_once(self, data: bytes) -> None:
+        self._flusher.write(self, data)
 
     def push(self, data: bytes) -> None:
         self._flusher.push(self, data)

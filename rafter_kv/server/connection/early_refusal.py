@@ -6,7 +6,6 @@ pool opens no further ones.
 
 from typing import Final, final
 
-from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.server.connection.routes import valid_route
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.patience import OVERLOADED
@@ -24,7 +23,7 @@ class EarlyRefusal:
     def __init__(self, count: int, refused: list[tuple[bytes, int]], replies: bytes) -> None:
         self.count = count
         self.refused = refused
-        self.replies = Encoded(replies)
+        self.replies = replies
 
 
 def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> EarlyRefusal | None:
@@ -42,7 +41,9 @@ def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> 
     if not keys:
         return None
     group = connection.groups.group_by_slot[slot_of(keys[0])]
-    if not connection.front_end.clients.round_trips.is_in_vain(group, connection):
+    # Requests that wait for their turn are in no queue yet. They are taken to be like this one.
+    ahead_count = connection.front_end.messages.turns.waiting_count * len(inner)
+    if not connection.front_end.clients.round_trips.is_in_vain(group, connection, ahead_count):
         return None
     if is_transaction:
         replies = b"+OK\r\n" + b"+QUEUED\r\n" * len(inner) + _LINE

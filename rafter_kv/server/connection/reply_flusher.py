@@ -79,6 +79,16 @@ class ReplyFlusher:
         else:
             flow.resume_if_free()
 
+    def write(self, connection: ClientConnection, data: bytes) -> None:
+        """Write replies that have no slot. The queue must be empty."""
+        transport, statistics = self._flow.transport, connection.front_end.clients.statistics
+        if transport is not None:
+            transport.write(data)
+            self._written_bytes += len(data)
+            statistics.writes += 1
+            statistics.reply_bytes += len(data)
+            self._meter.note_change(connection, len(data))
+
     def push(self, connection: ClientConnection, data: bytes) -> None:
         """Queue a push, and ask for a `flush_pushes`."""
         if connection.state.is_open:

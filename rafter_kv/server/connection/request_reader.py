@@ -157,6 +157,8 @@ class RequestReader:
         flow = self._flow
         if not commands or self._replies.slots or flow.is_resuming:
             return False
+        if flow.is_blocked or self._replies.pushes is not None:
+            return False
         refusal = early_refusal(connection, commands)
         if refusal is None:
             return False
@@ -164,6 +166,7 @@ class RequestReader:
         hold = connection.hold(WaitReason.OVERLOAD)
         self._clients.refusals.add(
             partial(self._refuse, connection, refusal, len(data), hold),
+            connection.patience_seconds(),
             connection.front_end.slices.now_seconds,
             flow.event_loop().call_later,
         )
@@ -184,9 +187,7 @@ class RequestReader:
             clients.commands_total += refusal.count
             clients.statistics.count_overloaded(refusal.refused)
             connection.last_seconds = monotonic()
-            slot = self._replies.begin_slot(connection, [[]], 0)
-            slot.replies[0] = refusal.replies
-            self._replies.end_slot(slot, 1, 1)
+            connection.reply_at_once(refusal.replies)
         hold.end()
 
     def _keep_input(self, connection: ClientConnection, data: bytes) -> None:

@@ -187,6 +187,10 @@ class ClientConnection(MemoryHolder):
         """Return what it knows itself to wait for, if anything. A `WaitSurvey` knows more."""
         raise NotImplementedError
 
+    def patience_seconds(self) -> float:
+        """Return how long a reply can wait and still come in time; 0 if that is not known."""
+        raise NotImplementedError
+
     def when_first(self, action: Callable[[], None]) -> None:
         """Call `action` once the commands of earlier slots are answered.
 
@@ -236,6 +240,10 @@ class ClientConnection(MemoryHolder):
 
     def flush_replies(self) -> None:
         """Send all replies that are ready, in one write. Called once per `schedule_flush`."""
+        raise NotImplementedError
+
+    def reply_at_once(self, data: bytes) -> None:
+        """Send encoded replies, while no other reply or push waits."""
         raise NotImplementedError
 
     def buffer_input(self, is_on: bool) -> None:

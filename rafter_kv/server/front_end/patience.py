@@ -90,6 +90,11 @@ class Patience:
             return False
         return waited_seconds >= timeout.seconds / _TOLERANCE
 
+    def usable_seconds(self, application: int) -> float:
+        """Return how long a reply can wait and still come in time; 0 if that is not known."""
+        timeout = self._timeouts.get(application)
+        return 0.0 if timeout is None else _USABLE_SHARE * timeout.seconds
+
     def will_give_up(
         self, application: int, opened_seconds: float, asked_seconds: float, answer_seconds: float
     ) -> bool:

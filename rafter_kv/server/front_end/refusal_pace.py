@@ -1,19 +1,22 @@
 """Paces the refusals of requests that have just arrived.
 
-Each reply makes way for another request, and reading those could take all of a shard's time.
+Each reply makes way for another request, and refusing those could take all of a shard's time.
+So beyond a modest rate, refusals wait, for up to as long as their clients safely can. That leaves
+the excess in the clients' pools, where it costs the shard nothing.
 """
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
+from heapq import heappop, heappush
 from typing import Final, final
 
 _DELAY_SECONDS: Final = 0.1
 """Long enough to see that a client has closed without waiting for its reply."""
-_POLL_SECONDS: Final = 0.005
-_ITERATION_SECONDS: Final = 0.04
-"""Executing commands gets half of an iteration of this length: see `Slices.keeps_up`."""
-_COUNT_MIN: Final = 32
+_DELAY_SECONDS_MAX: Final = 1.0
+_GAP_SECONDS: Final = 0.005
+_POLL_SECONDS: Final = 0.015
+_LAG_SECONDS_MAX: Final = 0.2
+_SENT_MAX: Final = 512
 
 Clock = Callable[[], float]
 CallLater = Callable[[float, Callable[[], None]], object]
@@ -23,32 +26,45 @@ CallLater = Callable[[float, Callable[[], None]], object]
 class RefusalPace:
     """Holds at most one refusal of each connection."""
 
-    __slots__ = ("_count", "_sent_seconds", "_waiting")
+    __slots__ = ("_count", "_lag_seconds", "_polled_seconds", "_turn_seconds", "_waiting")
 
     def __init__(self) -> None:
-        self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
-        self._count = _COUNT_MIN
-        self._sent_seconds = 0.0
+        self._waiting: list[tuple[float, int, Callable[[], None]]] = []
+        self._count = 0
+        self._polled_seconds = 0.0
+        self._lag_seconds = 0.0  # between the last two polls
+        self._turn_seconds = 0.0  # when the last refusal is due
 
-    def add(self, refuse: Callable[[], None], clock: Clock, call_later: CallLater) -> None:
-        """Call `refuse` after a short delay, or later if the loop is slow."""
-        self._waiting.append((clock() + _DELAY_SECONDS, refuse))
+    def add(
+        self,
+        refuse: Callable[[], None],
+        patience_seconds: float,
+        clock: Clock,
+        call_later: CallLater,
+    ) -> None:
+        """Call `refuse` after a short delay and in its turn, but within `patience_seconds`."""
+        now_seconds = clock()
+        turn_seconds = self._turn_seconds + _GAP_SECONDS - now_seconds
+        patience_seconds -= 2 * self._lag_seconds
+        seconds = max(_DELAY_SECONDS, min(turn_seconds, patience_seconds, _DELAY_SECONDS_MAX))
+        self._turn_seconds = max(self._turn_seconds, now_seconds + seconds)
+        self._count += 1
+        heappush(self._waiting, (now_seconds + seconds, self._count, refuse))
         if len(self._waiting) == 1:
-            call_later(_DELAY_SECONDS, partial(self._send, clock, call_later))
+            self._polled_seconds = now_seconds
+            call_later(_POLL_SECONDS, partial(self._send, clock, call_later))
 
-    def is_behind(self, now_seconds: float) -> bool:
-        """Return whether clients ask faster than they can even be refused."""
-        return bool(self._waiting) and self._waiting[0][0] + _DELAY_SECONDS < now_seconds
+    def is_in_time(self) -> bool:
+        """Return whether requests are being refused, by a loop that is quick enough for more."""
+        return bool(self._waiting) and self._lag_seconds < _LAG_SECONDS_MAX
 
     def _send(self, clock: Clock, call_later: CallLater) -> None:
         waiting, now_seconds = self._waiting, clock()
-        is_quick = now_seconds - self._sent_seconds < _ITERATION_SECONDS
-        count_max = max(_COUNT_MIN, self._count * (9 if is_quick else 6) // 8)
         due: list[Callable[[], None]] = []
         # The sockets have been polled after the last call, but perhaps long before this one.
-        while waiting and len(due) < count_max and waiting[0][0] <= self._sent_seconds:
-            due.append(waiting.popleft()[1])
-        self._count, self._sent_seconds = len(due), now_seconds
+        while waiting and len(due) < _SENT_MAX and waiting[0][0] <= self._polled_seconds:
+            due.append(heappop(waiting)[2])
+        self._lag_seconds, self._polled_seconds = now_seconds - self._polled_seconds, now_seconds
         if waiting:
             call_later(_POLL_SECONDS, partial(self._send, clock, call_later))
         for refuse in due:

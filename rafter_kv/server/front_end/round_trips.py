@@ -19,8 +19,9 @@ class RoundTrips:
         """The longest round trip of the last two periods in which there were any."""
         self.overload_end_seconds = float("-inf")
         """The shard counts as overloaded until then."""
-        self.is_in_vain: Callable[[int, CommandSource], bool] = lambda _group, _source: False
-        """Set by the router: whether a group would answer a new request too late for its client."""
+        self.is_in_vain: Callable[[int, CommandSource, int], bool] = lambda *_: False
+        """Set by the router: whether a group would answer a new request too late for its client,
+        after its queue and a number of further commands."""
         self._period_max = self._end_seconds = 0.0
 
     def note_overload(self, now_seconds: float) -> None:

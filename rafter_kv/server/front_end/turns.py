@@ -27,6 +27,11 @@ class Turns:
         self._has_iterated = True  # since the turn began
         self._waiting: deque[Callable[[], None]] = deque()
 
+    @property
+    def waiting_count(self) -> int:
+        """How many actions wait for a later turn."""
+        return len(self._waiting)
+
     def is_over(self) -> bool:
         """Return whether further work has to `wait`."""
         self.now_seconds = self._clock()

@@ -66,12 +66,15 @@ def awaits_recall(route: Route, now_seconds: float) -> bool:
     )
 
 
-def expected_seconds(route: Route) -> float:
-    """Estimate the wait of a new command in a backlog; 0 if the next batch is likely to take it."""
+def expected_seconds(route: Route, ahead_count: int) -> float:
+    """Estimate the wait of a new command in a backlog; 0 if the next batch is likely to take it.
+
+    `ahead_count` commands will join the queue before it.
+    """
     slots = route.queue.slots
-    if not slots or _is_loader(slots[0]):
+    if slots and _is_loader(slots[0]):
         return 0.0
-    flights = len(slots) / route.flight_count
+    flights = (len(slots) + ahead_count) / route.flight_count
     if flights <= _FLIGHTS_MIN:
         return 0.0
     return _STANDING_SECONDS + (1 + flights) * route.batch_seconds

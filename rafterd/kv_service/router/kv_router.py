@@ -147,13 +147,15 @@ class KvRouter(Router):
         loaded = [route for route in self._busy if has_backlog(route, now_seconds)]
         return max([0.0] + [route.queue.waited_seconds for route in loaded])
 
-    def _is_in_vain(self, group: int, source: CommandSource) -> bool:
+    def _is_in_vain(self, group: int, source: CommandSource, ahead_count: int) -> bool:
         route, now_seconds = self._routes.get(group), self._now_seconds()
         if route is None or not has_backlog(route, now_seconds):
             return False
-        seconds = expected_seconds(route)
+        seconds = expected_seconds(route, ahead_count)
         if not (seconds and source.gives_up_before(now_seconds + seconds)):
             return False
+        if route.outstanding:
+            route.outstanding[-1].is_full = True  # only refusals keep the queue short
         self._pace.refused_seconds = now_seconds
         self.round_trips.note_overload(now_seconds)
         return True

@@ -9,7 +9,7 @@ import uvloop
 from rafterd.serving.accept_queue import AcceptQueue
 
 
-def served(closing, staying, *, is_flooded=False):
+def served(closing, staying):
     """Return what reaches the server, in order, of clients that connect before its loop runs."""
     received = []
 
@@ -23,7 +23,7 @@ def served(closing, staying, *, is_flooded=False):
 
     async def run():
         loop = asyncio.get_running_loop()
-        queue = AcceptQueue(loop, Recorder, lambda: True, lambda: 1000, lambda: is_flooded)
+        queue = AcceptQueue(loop, Recorder, lambda: True, lambda: 1000, lambda: False)
         async with await loop.create_server(queue, "127.0.0.1", 0) as server:
             queue.watch(server)
             with contextlib.closing(queue), contextlib.ExitStack() as clients:
@@ -50,12 +50,12 @@ def test_all_are_served_and_the_newest_do_not_wait_for_the_rest():
     assert order.index(WAITING[-1]) < order.index(WAITING[10])
 
 
-def test_a_flooded_shard_serves_those_first_that_have_waited_longest():
-    order = served([], WAITING, is_flooded=True)
-    assert order.index(WAITING[10]) < order.index(WAITING[-1])
+def test_a_probe_that_has_closed_its_sending_side_is_served():
+    probes = [b"INFO\r\n", b"AUTH secret\r\nPING\r\n"]
+    assert {*probes} <= {*served(probes, WAITING)}
 
 
 def test_a_client_that_has_left_costs_nothing_unless_it_sent_a_command():
-    greeting, write = b"HELLO 3\r\nclient setname web\r\nINFO\r\n", b"SELECT 1\r\nINCR sent\r\n"
+    greeting, write = b"HELLO 3\r\nclient setname web\r\n", b"SELECT 1\r\nINCR sent\r\n"
     order = served([greeting, b"\x16\x03\x01", write], WAITING)
     assert [data for data in order if data not in WAITING] == [write]
