@@ -55,6 +55,10 @@ class CopiedValues(Base):
         self.missing: dict[tuple[int, bytes], None] = {}
         """Keys that were assumed absent because they were not fetched."""
 
+    def empty(self) -> CopiedValues:
+        """Return a base without values."""
+        return CopiedValues(self._lanes, self._fiber)
+
     def add(self, database: int, key: bytes, payload: Result, deadline_ms: Result) -> None:
         """Store a fetched value."""
         if is_error(payload) or is_error(deadline_ms):

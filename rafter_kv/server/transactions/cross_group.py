@@ -190,7 +190,7 @@ class Dispatcher:
             return self._split(database, spec, command)
         if spec.name == MSETEX:
             return self._msetex(database, command)
-        if spec.name == b"JSON.MSET" and self._predicts:
+        if spec.name == b"JSON.MSET":
             return self._set_documents(database, spec, command)
         if Trait.MULTI_POP in spec.traits:
             return self._pop(database, spec, command)
@@ -245,20 +245,51 @@ class Dispatcher:
     def _set_documents(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         """Let each group set its own documents, so that none has to travel.
 
-        If one refuses, the others' writes are discarded with the attempt. The last attempt runs the
-        command on copies, which yields its error.
+        If one refuses, the others' writes are discarded with the attempt. The last attempt looks
+        for an error before it writes.
         """
         if is_malformed(spec, command):
             return wrong_arity(spec.name)
-        parts: dict[int, list[bytes]] = {}
-        for at in spec.key_positions(command):
-            part = parts.setdefault(self.group_of(command[at]), [spec.name])
-            part += command[at : at + spec.key_step]
-            self._fiber.spend(4)
-        results = self.ask(database, [*parts.items()])
+        if not self._predicts and (error := self._first_refusal(database, command)):
+            return error
+        results = self.ask(database, self._documents_by_group(command, len(command) // 3))
         if any(map(is_error, results)):
             raise Restart(MISPREDICTED)
         return _first(results)
+
+    def _documents_by_group(
+        self, command: list[bytes], count: int
+    ) -> list[tuple[int, list[bytes]]]:
+        """Divide the first `count` values of a JSON.MSET."""
+        parts: dict[int, list[bytes]] = {}
+        for at in range(1, 3 * count, 3):
+            parts.setdefault(self.group_of(command[at]), command[:1]).extend(command[at : at + 3])
+            self._fiber.spend(4)
+        return [*parts.items()]
+
+    def _first_refusal(self, database: int, command: list[bytes]) -> str:
+        """Return the error of a JSON.MSET, or "". If groups differ, bisection finds the first."""
+        count = high = len(command) // 3
+        low = 0
+        while True:
+            errors = self._refusals(database, command, count)
+            if len(errors) == 1 or not (errors or count < high):
+                return min(errors, default="")
+            low, high = (low, count) if errors else (count, high)
+            count = (low + high + 1) // 2
+
+    def _refusals(self, database: int, command: list[bytes], count: int) -> set[str]:
+        """Try the first `count` values of a JSON.MSET. An invalid last value prevents the writes.
+
+        Each group gets two of those, whose errors differ: equal results are an earlier error.
+        """
+        trials = [
+            (group, [*part, part[1], path, b""])
+            for group, part in self._documents_by_group(command, count)
+            for path in (b"$", b"$[")
+        ]
+        results = self.ask(database, trials)
+        return {results[at] for at in range(0, len(results), 2) if results[at] == results[at + 1]}
 
     def _pop(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         keys, narrowed = spec.keys(command), [*command]

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, CommandSpec
@@ -21,15 +22,16 @@ from rafter_kv.data.commands.geo import SearchedArea
 from rafter_kv.data.commands.sort import SortReads
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.script_requests import PEEK
-from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
+from rafter_kv.data.values.registers import EMPTY
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import TYPE_NONE, CommandError
+from rafter_kv.results import TYPE_NONE, CommandError, is_error
 from rafter_kv.server.script_effects.fiber import Fiber
+from rafter_kv.server.script_effects.overlay import Overlay
 from rafter_kv.server.transactions.copied_values import TOO_LARGE, CopiedValues
 
 Ask = Callable[[int, Iterable[list[bytes]]], list[Any]]
@@ -47,6 +49,7 @@ _READ_TYPES: Final[dict[str, tuple[str, ...]]] = {
     "string": (_STRING,),
     "bitmap": (_STRING,),
     "hyperloglog": (_STRING,),
+    "list": (),  # a valid command is a `Move`
 }
 """By the group of a command, the types that its sources may have."""
 _SIZE_RATIO_MIN: Final = 4
@@ -170,9 +173,10 @@ class Excerpts:
         self._omit_all_but([key for key in sources if self._types[key] in types])
         if not self._large:
             return
-        if any(self._types[key] not in types for key in sources):
-            if _STRING not in types:  # an invalid HyperLogLog has an error of its own
-                self._omit_all_but([])
+        if spec.group == "hyperloglog":
+            self._of_counters()
+        elif any(self._types[key] not in types for key in sources) or self._is_invalid():
+            self._omit_all_but([])
         elif name[1:].startswith(b"INTER"):
             self._of_intersection(sources, positions[0])
         elif name[1:].startswith(b"DIFF"):
@@ -181,6 +185,24 @@ class Excerpts:
             self._of_range(sources[0])
         elif spec.group == "geo":
             self._of_area(sources[0])
+
+    def _is_invalid(self) -> bool:
+        """Tell whether the command fails even without keys, and so whatever their members are."""
+        if self._spec.group == "geo" or (self._spec.first_key, self._spec.last_key) == (1, -1):
+            return False  # `SearchedArea` checks the options, or there are none
+        overlay = Overlay(self._copied.empty(), 0, 0, self._fiber)
+        overlay.follow_level(FEATURE_LEVEL)  # which knows all options
+        try:
+            result = overlay.execute_on_clones(self._database, self._spec, self.command)
+            return is_error(overlay.whole(result))
+        finally:
+            overlay.close()
+
+    def _of_counters(self) -> None:
+        """Leave out the strings that are no HyperLogLog. An empty one has the same error."""
+        keys = [*self._large]
+        heads = self._ask([b"GETRANGE", key, b"0", b"3"] for key in keys)
+        self._omit_all_but([key for at, key in enumerate(keys) if heads[at] == EMPTY[:4]])
 
     # Sets -------------------------------------------------------------------------------------
 
@@ -205,6 +227,9 @@ class Excerpts:
         yield self._members(key)
 
     def _of_difference(self, sources: list[bytes]) -> None:
+        if sources[0] in sources[1:]:
+            self._omit_all_but([])
+            return
         sizes = self._sizes(sources)
         larger = {key for at, key in enumerate(sources) if sizes[at] > _SIZE_RATIO_MIN * sizes[0]}
         keys = [key for key in self._large if key in larger]
@@ -247,9 +272,6 @@ class Excerpts:
 
     def _of_range(self, key: bytes) -> None:
         options = [word.upper() for word in self.command[5:]]
-        if b"WITHSCORES" in options:  # a syntax error, but not for ZRANGE
-            self._put(key, [], [])
-            return
         with_scores = [] if b"BYLEX" in options else [b"WITHSCORES"]
         reply = self._ask([[b"ZRANGE", *self.command[2:5], *with_scores, *options]])[0]
         if isinstance(reply, str):
@@ -301,10 +323,12 @@ class Excerpts:
     # Keys -------------------------------------------------------------------------------------
 
     def _may_copy(self) -> bool:
-        """Return False if a COPY to another database finds its destination in the way."""
+        """Return False if a COPY to another database is invalid, or its destination is taken."""
+        if self._is_invalid():
+            return False
         options = [word.upper() for word in self.command[3:]]
         target = parse_integer(options[-1]) if options else None
-        if b"REPLACE" in options or target is None or not 0 <= target < DATABASES:
+        if b"REPLACE" in options or target is None:
             return True
         return not self._ask_in(target, [[b"EXISTS", self.command[2]]])[0]
 

@@ -23,6 +23,7 @@ VALUES = {
     "{a}list": "RPUSH # " + " ".join(NAMES * 2),
     "{a}hash1": "HSET # " + " ".join(f"{name} {name}" for name in NAMES),
     "{a}text1": "SET # " + "".join(NAMES * 2),
+    "{a}json": "JSON.SET # $ [" + ",".join(f'"{name}"' for name in NAMES * 2) + "]",
     "{b}set": f"SADD # {M3} {M1} other",
     "{b}zset": f"ZADD # 0.7 {M1} inf {M2} 1 {M3} 5 other",
     "{b}ids": "SADD # 1 2",
@@ -72,6 +73,27 @@ IN_PART = [
     "COPY {a}set {b}set",
     "COPY {a}set {b}set DB 0",
     "COPY {b}set {a}set DB 0 REPLACE",
+    "COPY {a}set {b}new DB 99",
+    "COPY {a}set {b}new BAD",
+    "SDIFF {a}set {a}set {b}set",
+    "ZDIFFSTORE {b}new 3 {a}zset {c}set {a}zset",
+    "SINTERCARD 2 {a}set {c}set LIMIT -1",
+    "ZUNION 2 {a}zset {c}set BAD",
+    "ZUNION 2 {a}list {c}set BAD",
+    "ZINTERSTORE {b}new 2 {a}zset {c}set WEIGHTS 1 x",
+    "GEOSEARCHSTORE {b}new {a}geo FROMLONLAT 0 0 BYRADIUS 900 km BAD",
+    "SORT {a}list STORE {b}new BAD",
+    "LMOVE {a}list {b}new UP LEFT",
+    "BITOP BAD {b}new {a}text1",
+    "BITOP OR {b}new {a}text1 {b}set",
+    "LCS {a}text1 {b}text BAD",
+    "LCS {a}text1 {b}set",
+    "PFMERGE {a}text1 {b}none",
+    "PFCOUNT {a}text1 {b}set",
+    "JSON.MSET {b}new $ 1 {a}set $ 1",
+    "JSON.MSET {a}json $[0] 1 {b}new $[ 1",
+    "JSON.MSET {a}json $[0] 1 {b}new $ 1 {b}new $ 2 {b}none .a 1 {a}json $ x {c}set $ 1",
+    "JSON.MSET {b}new $ 1 {a}json $ x {b}none .a 1 {c}set $ 1",
 ]
 WHOLE = [
     "SINTERCARD 2 {a}set {c}set",
@@ -85,7 +107,8 @@ WHOLE = [
     "SORT {b}ids GET {a}text* STORE {a}text1",
     "SORT {a}set BY nosort LIMIT 0 3 STORE {b}new",
     "BITOP OR {a}text1 {a}text1 {b}text",
-    "PFMERGE {a}text1 {b}none",
+    "BITOP DIFF {b}new {a}text1 {b}text",
+    "LCS {a}text1 {b}text IDX MINMATCHLEN 1",
     "COPY {a}zset {b}new DB 0",
 ]
 
@@ -126,3 +149,10 @@ def test_a_command_has_the_effect_that_it_has_in_one_group(
 def test_an_excerpt_has_the_earlier_writes_of_its_transaction(clients: list[Client]) -> None:
     lines = "COPY {a}set.kept a", "SADD a new", f"SREM a {M1}", f"SADD b new {M1}", "SINTER a b"
     assert clients[1].multi(*lines)[-1] == [b"new"]
+
+
+def test_documents_are_set_after_others_of_their_transaction_were_refused(
+    clients: list[Client],
+) -> None:
+    lines = "JSON.MSET {a}j $ 1 {b}j $ x", "JSON.MSET {a}j $ 2 {b}j $ 3", "JSON.MGET {a}j {b}j ."
+    assert clients[1].multi(*lines)[1:] == ["+OK", [b"2", b"3"]]
