@@ -19,7 +19,7 @@ OPEN number may-wait all-keys key…
     Lock keys and open a workspace. Returns [token, wall-clock time, whether memory is full].
 CALL number token script time age
     Lock the keys of the commands that follow, and run them in the workspace. Returns [next token,
-    whether the workspace has writes]. `time` is the transaction's timestamp, taken `age`
+    writes: see `CallReport`]. `time` is the transaction's timestamp, taken `age`
     milliseconds ago. `script` is the kind of the long-running script of the coordinator, or 0.
 RENEW number script
     Extend the lease of a workspace.
@@ -40,7 +40,7 @@ AWAITED connections
 READ_INDEX count [database key]…
     From level 3: a follower will answer `count` reads, which use these keys among others. Returns
     [commit index, group time] once the leadership is confirmed.
-EXECUTE epoch lease in-order transactions
+EXECUTE epoch lease in-order [DETAILS] transactions
     From level 3: lock and execute an interactive commit in this shard. Returns its workspaces and
     results; [status, error]; [] to decline; or [nil] if the results are too large.
 

@@ -45,9 +45,10 @@ def charge_for_scripts(monkeypatch):
 class Application:
     """Clients with a common name and timeout. After a timeout they close their connection."""
 
-    def __init__(self, cluster, name, timeout_seconds=60.0):
+    def __init__(self, cluster, name, timeout_seconds=60.0, node=0):
         self.world, self._name, self._timeout_seconds = cluster.world, name, timeout_seconds
-        self._addresses = [(node.host, CLIENT_PORT) for node in cluster.nodes.values()]
+        nodes = [cluster.nodes[node]] if node else cluster.nodes.values()
+        self._addresses = [(each.host, CLIENT_PORT) for each in nodes]
         self._loop = cluster._make_loop(name)
         self._tasks, self._free, self.opened = [], [], 0
         self.outcomes = Counter()

@@ -10,6 +10,7 @@ from statistics import median
 import pytest
 
 from tests.nemesis.clients import Connection
+from tests.sim.load import Application
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, let_pass, scripted, send
 from tests.sim.simulation import Cluster
@@ -19,9 +20,9 @@ SCRIPT = "redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2]);redis.call('PUBL
 
 
 @contextlib.contextmanager
-def with_distant_node(shards: int) -> Iterator[tuple[Cluster, int, int]]:
+def with_distant_node(shards: int, **settings: int) -> Iterator[tuple[Cluster, int, int]]:
     """Yield the cluster, the node that has the key b, and the distant one, which has a."""
-    with scripted(shards=shards, replication=1, groups=3) as cluster:
+    with scripted(shards=shards, replication=1, groups=3, settings=settings) as cluster:
         owners = {
             group: number
             for number, node in cluster.nodes.items()
@@ -108,6 +109,27 @@ def test_a_script_does_not_wait_for_the_messages_of_others_in_its_commit(
         lines = [f"EVAL {SCRIPT} 2 {keys}", f"EVAL {quiet} 2 {keys}"] * 8
         times = latencies(cluster, near, lines, 0.009)
         assert min(times[::2]) > DELAY_SECONDS > max(times[1::2])
+
+
+@pytest.mark.parametrize("is_relocated", [False, True])
+@pytest.mark.parametrize("is_atomic", [False, True])
+def test_several_scripts_wait_only_for_their_own_messages_even_at_level_6(
+    is_atomic: bool, is_relocated: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _node, _point: False)
+    monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", 6)
+    quiet = b"redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2])"
+    calls = b" for i=1,9 do redis.call('STRLEN','{c}large') end" if is_relocated else b""
+    key = b"c" if is_relocated else b"b"
+    with with_distant_node(2, **{"cluster.hold_upgrade": True}) as (cluster, near, far):
+        subscribe(cluster, far)
+        ask(cluster, near, "SETRANGE {c}large 20000 x", "GET b")
+        publishers, others = (Application(cluster, name, node=near) for name in "po")
+        for application, text in [(publishers, SCRIPT.encode()), (others, quiet)] * 6:
+            scripts = [(b"EVAL", quiet + calls, b"2", b"b", b"c"), (b"EVAL", text, b"2", key, key)]
+            application.send([(b"MULTI",), *scripts, (b"EXEC",)] if is_atomic else scripts)
+        assert [*publishers.finish()] == [*others.finish()] == ["ok"]
+        assert publishers.longest_seconds > DELAY_SECONDS > others.longest_seconds
 
 
 def test_excerpts_of_a_distant_value_take_few_round_trips() -> None:

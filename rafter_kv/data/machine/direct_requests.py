@@ -23,6 +23,8 @@ from rafter_kv.data.script_requests import (
 )
 from rafter_kv.results import Arguments
 
+WRITES: Final = 2
+
 
 class DirectRequest:
     """The decoded header of one of the DIRECT_REQUESTS. Senders use the `encode` of a subclass."""
@@ -90,7 +92,10 @@ class CallReport(NamedTuple):
     """The result of a `Call`, with the token for the next request."""
 
     token: int
-    has_writes: int
+    writes: int
+    """0 without writes, otherwise `WRITES` plus the messages that the call's scripts published.
+
+    Up to 0.6.0, leaders send 1 for any writes, and coordinators only compare it with 0."""
 
 
 class Renew(WorkspaceRequest):
@@ -188,6 +193,8 @@ class Execute(DirectRequest):
         self.epoch = int(header[1])
         self.lease_seconds = int(header[2])
         self.expects_conflict = header[3] == b"1"
+        self.wants_details = len(header) > 5
+        """Whether the sender reads all fields of a `MemberReport`. 0.6.0 ignores that word."""
         self.packed_round = header[-1]
 
     @staticmethod
@@ -200,6 +207,7 @@ class Execute(DirectRequest):
             b"%d" % epoch,
             b"%d" % lease_seconds,
             b"1" if expects_conflict else b"0",
+            b"DETAILS",
             packed_round,
         ]
 

@@ -120,6 +120,8 @@ class Evaluator(ScriptData):
         """The execution time of each command in the last `rewrite`."""
         self.reply_bytes = 0
         """The size of the results that `rewrite` has seen."""
+        self.message_count = 0
+        """How often its scripts have published."""
         self.on_keys: Callable[[list[bytes] | None], None] | None = None
         """Receives the keys of each command that reads or writes data; None stands for all."""
 
@@ -395,6 +397,7 @@ class Evaluator(ScriptData):
             raise _NeedsCoordinator
 
     def publish(self, command: list[bytes]) -> None:
+        self.message_count += 1
         self.overlay.write(0, command)
 
     def find_script(self, name: bytes) -> Program | None:

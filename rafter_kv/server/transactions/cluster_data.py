@@ -60,8 +60,7 @@ class ClusterData(ScriptData):
         self._functions: Functions | None = None
         self.messages: list[list[bytes]] | None = None
         """Collects the running script's messages. If None, they are among its effects."""
-        self.may_publish = False
-        """Set when a message joins the effects, or a script runs where that cannot be seen."""
+        self._has_published = self._has_forwarded = False
         self._message_bytes = 0
         self._prediction = prediction
         self._values: SmallValues | None = None
@@ -87,7 +86,7 @@ class ClusterData(ScriptData):
 
     def forward(self, group: int, database: int, run: list[bytes], take: Take) -> None:
         """Have the leader of a group evaluate a RUN in its workspace."""
-        self.may_publish = True
+        self._has_forwarded = True
         if self._values is not None:
             self._values.forget(None)
         if run[2] in (b"EVAL", b"EVAL_RO"):
@@ -101,6 +100,13 @@ class ClusterData(ScriptData):
                 if program is not None:
                     run[2:4] = run[2].replace(b"SHA", b""), program.source
         self.dispatcher.queue(group, database, run, take)
+
+    def take_published(self) -> bool:
+        """Return whether a message may have joined the effects since the last call."""
+        participants = self.participants
+        found = self._has_published or (self._has_forwarded and participants.may_have_published)
+        self._has_published = self._has_forwarded = participants.may_have_published = False
+        return found
 
     def _ask_coordinator(self, command: list[bytes]) -> Result:
         result: Result = self.dispatcher.ask(
@@ -132,7 +138,7 @@ class ClusterData(ScriptData):
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:
-            self.may_publish = True
+            self._has_published = True
             self._send(self.participants.coordinator, 0, command, _ignore)
             return
         self._message_bytes += size_of(command)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, EXECUTION_TIMES_LEVEL
+from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
@@ -105,6 +105,7 @@ class InteractiveCommits:
         round_.expects_conflict = request.expects_conflict
         commit = _InteractiveCommit(self._environment, self._deadlines, round_, None)
         commit.lease_seconds = max(1, min(request.lease_seconds, HOLD_SECONDS_MAX))
+        commit.reports_details = request.wants_details
         self._running[commit] = None
         commit.fiber.start_soon(partial(self._run, commit, partial(_report, commit, answer)))
 
@@ -133,6 +134,7 @@ class _InteractiveCommit:
         self._homes = homes
         self.fiber = Fiber(front_end.slices)
         self.lease_seconds = 1
+        self.reports_details = False
         self.report: Report = Declined.NOT_NOW
         self._table, self._locks = front_end.table, LockSet()
         self._runner = StepRunner(environment)
@@ -433,7 +435,7 @@ class _InteractiveCommit:
             self.report = Executed(participants.hand_over(), self._runner.steps, rows)
 
     def _times_of(self, member: Member) -> list[int] | None:
-        if self._front_end.feature_level < EXECUTION_TIMES_LEVEL:
+        if not self.reports_details:
             return None
         return [step.slot.times[step.position] for step in member.transaction.steps]
 

@@ -9,7 +9,15 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
-from rafter_kv.data.machine.direct_requests import Call, CallReport, Close, Open, OpenReport, Renew
+from rafter_kv.data.machine.direct_requests import (
+    WRITES,
+    Call,
+    CallReport,
+    Close,
+    Open,
+    OpenReport,
+    Renew,
+)
 from rafter_kv.data.machine.steps import (
     HELD,
     TOGETHER,
@@ -128,6 +136,8 @@ class Participants:
         self.long_kind = 0
         """The kind of the script that is running, once it may be killed."""
         self.is_killed = False
+        self.may_have_published = False
+        """Set when a leader reports a message of a script, or is too old to tell."""
         self.moved_bytes = 0
         """The size of the commands and strings of its calls. Renewals wait behind them."""
         self.payer: Step | None = None
@@ -235,7 +245,8 @@ class Participants:
         for group, answer in zip(commands, answers, strict=True):
             fields: Any = answer.replies[0]
             participant, report = self._open[group], CallReport(*fields)
-            participant.token, participant.has_writes = report.token, bool(report.has_writes)
+            participant.token, participant.has_writes = report.token, bool(report.writes)
+            self.may_have_published |= report.writes not in (0, WRITES)
             results[group] = answer.replies[1:]
             for result in answer.replies:
                 self.moved_bytes += len(result) if isinstance(result, bytes) else 0

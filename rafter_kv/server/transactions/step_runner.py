@@ -79,7 +79,7 @@ class StepRunner:
             member.outcome = _NO_MEMORY
             return
         results: list[Result] = [None] * len(steps)
-        stopped_count, data.may_publish = len(self._stopped), False
+        stopped_count = len(self._stopped)
         try:
             for at, step in enumerate(steps):
                 if step.command[0] == TRANSACTION:
@@ -99,7 +99,7 @@ class StepRunner:
             raise
         finally:
             data.participants.work_for(None)
-        member.results, member.may_publish = results, data.may_publish
+        member.results, member.may_publish = results, data.take_published()
 
     def _have_given_way(self, steps: list[Step]) -> int:
         """Return how many scripts were stopped because their searches kept others waiting."""

@@ -28,6 +28,7 @@ from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.direct_requests import (
+    WRITES,
     Call,
     CallReport,
     Close,
@@ -278,6 +279,7 @@ class Workspaces(LocalWorkspaces):
             workspace.evaluator = evaluator
         evaluator.overlay.fiber = fiber
         workspace.token += 1
+        evaluator.message_count = 0
         results: list[Any] = [None]
         try:
             if is_locked_late and not self._await_unexpired(workspace, workspace.keys):
@@ -287,7 +289,8 @@ class Workspaces(LocalWorkspaces):
             for command in commands[1:]:
                 results.append(self._execute(workspace, evaluator, command))
                 times.append(fiber.lap())
-            results[0] = [*CallReport(workspace.token, int(evaluator.overlay.written_bytes > 0))]
+            writes = WRITES + evaluator.message_count if evaluator.overlay.written_bytes else 0
+            results[0] = [*CallReport(workspace.token, writes)]
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)
         if any(isinstance(result, PagedArray) for result in results):
