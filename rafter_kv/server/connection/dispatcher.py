@@ -496,11 +496,16 @@ def submit_scripts(
     commands[first][0] = spec.name
     may_join = connection.front_end.feature_level >= EFFECTS_LEVEL
     factor = JOINED if connection.is_loading or len(commands) > COMMANDS_FIRST else 1
+    coordinator, filled = connection.front_end.coordinator, 0.0
     for at in range(end, len(commands) if may_join else end):
         route = valid_route(commands[at])
         if route is None:
             break
-        if not replies.enter_window(slot, at, factor * route.weight_of(commands[at])):
+        if factor == JOINED:
+            filled += coordinator.share_of(commands[at - 1])
+        if filled >= 1 or not replies.enter_window(
+            slot, at, factor * route.weight_of(commands[at])
+        ):
             connection.is_loading = True
             break
         if route.name in RUNNING_SCRIPTS or (

@@ -45,7 +45,7 @@ MEMBERS_MAX: Final = 256
 INTERACTIVE_ROUNDS_MAX: Final = 64
 """Interactive commits in flight. Each may keep a Lua interpreter."""
 WAIT_TICKS_MAX: Final = 5
-"""Transactions do not wait for an interactive commit older than this: its groups may be down."""
+"""Transactions do not wait for an interactive commit so much older than usual: it may be stuck."""
 LATE_TICKS: Final = 3
 """A static commit is late after so many ticks without an answer, plus those of recent commits."""
 CROWD_MIN: Final = 4
@@ -102,7 +102,7 @@ class Member:
         self.groups: list[int] = [] if division is None else [*division.parts]
         self.pool = b""
         """A pseudo-key under which it gathers with unrelated transactions, if it may."""
-        self.is_alone = self.was_postponed = False
+        self.is_alone = self.is_long = self.was_postponed = False
         # Set by an interactive commit. A member may be refused while the others commit.
         self.outcome: RequestOutcome = DONE
         self.results: list[Result] | None = None
@@ -123,6 +123,11 @@ class Member:
     def is_large(self) -> bool:
         """Whether it is too large to share a commit."""
         return self.size_bytes > 2 * COMMIT_BYTES
+
+    @property
+    def is_patient(self) -> bool:
+        """Whether it is an interactive part of a long pipeline."""
+        return self.division is None and self.transaction.source.is_loading
 
     def succeed(self) -> None:
         """End the transaction after its round has committed."""
@@ -183,7 +188,7 @@ class Round:
         if not self.members:
             return True
         first, count = self.members[0], len(self.members)
-        if member.is_alone or first.is_alone:
+        if member.is_alone or first.is_alone or member.is_long or first.is_long:
             return False
         if self.is_interactive:
             return count < interactive_max and not (member.watched or first.watched)
@@ -215,7 +220,7 @@ class ContentionQueue:
         self._in_flight: dict[Round, None] = {}
         self._interactive: list[Round] = []
         self._obstacles = Obstacles()
-        self._pace = RoundPace(deadlines)
+        self.pace = RoundPace(deadlines)
         self._usual_ticks = 0
         self.distances = Distances()
         self._distant: set[int] = set()
@@ -246,10 +251,10 @@ class ContentionQueue:
         took_ms = self._groups.lanes.now_ms() - round_.began_ms
         if outcome.status is Status.DONE:
             round_.commit_seconds = took_ms / 1000
-            self._pace.note_commit(took_ms / 1000, len(members) if round_.is_interactive else 0)
+            self.pace.note_commit(took_ms / 1000, len(members) if round_.is_interactive else 0)
         elif outcome.status is Status.CONFLICT:
             for member in members:
-                self._pace.renew(member.transaction, round_.is_interactive)
+                self.pace.renew(member.transaction, round_.is_interactive)
         linger_ms = min(took_ms // 4, LINGER_MS_MAX)
         is_crowded = bool(members) and round_.expected > 2 and not members[0].watched
         if linger_ms > 0 and is_crowded and self._call_later is not None:
@@ -270,7 +275,7 @@ class ContentionQueue:
         for round_ in [*self._in_flight]:
             round_.ticks += 1
             if round_.is_interactive:
-                if round_.ticks >= WAIT_TICKS_MAX:
+                if round_.ticks >= WAIT_TICKS_MAX + self.pace.usual_seconds / _TICK_SECONDS:
                     for member in self._take_waiting(round_):
                         member.pool = b""
                         if not self._refuses(member, round_.ticks * _TICK_SECONDS):
@@ -295,7 +300,7 @@ class ContentionQueue:
 
     def _refuses(self, member: Member, commit_seconds: float) -> bool:
         """End a member that has waited for too long; return whether it has."""
-        refusal = self._pace.refusal(member.transaction, member.division is None, commit_seconds)
+        refusal = self.pace.refusal(member.transaction, member.division is None, commit_seconds)
         if refusal is not None:
             member.transaction.finish(refusal)
         return refusal is not None
@@ -316,6 +321,8 @@ class ContentionQueue:
             self._settle(member.transaction, outcome)
 
     def _enqueue(self, member: Member) -> None:
+        if member.is_patient:
+            self.pace.renew(member.transaction, True)
         if self._deadlines.is_expired(member.transaction):
             self._settle(member.transaction, EXPIRED)
             return
@@ -360,7 +367,8 @@ class ContentionQueue:
         return round_
 
     def _join(self, round_: Round, member: Member) -> None:
-        if not round_.accepts(member, self._pace.members_max):
+        member.is_long = member.division is None and self.pace.costs.is_long(member.transaction)
+        if not round_.accepts(member, self.pace.members_max):
             round_.waiting.append(member)
             if len(round_.waiting) == round_.expected:
                 self._release(round_)

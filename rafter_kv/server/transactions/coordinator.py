@@ -12,7 +12,7 @@ from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER, TOO_LATE
 from rafter_kv.data.script_requests import CROSS_GROUP
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, Result
 from rafter_kv.server.commands.scripts import changes_functions
@@ -66,7 +66,8 @@ class Coordinator:
         self._front_end = front_end = environment.front_end
         self.deadlines = deadlines = Deadlines(environment.now_seconds, timeout_seconds)
         self._queue = ContentionQueue(front_end, deadlines, self._start, self._settle, call_later)
-        self._interactive = InteractiveCommits(environment, deadlines)
+        self._costs = self._queue.pace.costs
+        self._interactive = InteractiveCommits(environment, deadlines, self._costs)
         self._reads = VersionedReads(
             front_end, deadlines, self._lock_read, self._settle, self._keep_deadline, call_later
         )
@@ -80,6 +81,9 @@ class Coordinator:
         if spec is None:
             return changes_functions(command)
         return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)
+
+    def share_of(self, command: list[bytes]) -> float:
+        return self._costs.share_of(command)
 
     def submit(self, transaction: Transaction) -> None:
         front_end = self._front_end
@@ -174,7 +178,7 @@ class Coordinator:
             front_end.submit(group, commands[0], chosen.is_write, result, 0)
         elif self._fits_batch(transaction, len(steps)):
             watched = transaction.watched_by_group(front_end.group_by_slot).get(group, [])
-            then = partial(self._sent, transaction)
+            then = partial(self._scripts_sent if chosen.has_scripts else self._sent, transaction)
             results = UnitResults(
                 transaction.source, len(steps), not chosen.is_plain, then, transaction.charge
             )
@@ -195,7 +199,19 @@ class Coordinator:
         self, transaction: Transaction, times: list[int], _group: int, results: list[Result]
     ) -> None:
         transaction.charge(times)
-        self._sent(transaction, DONE, results)
+        self._scripts_sent(transaction, DONE, results)
+
+    def _scripts_sent(
+        self, transaction: Transaction, outcome: RequestOutcome, results: list[Result] | None
+    ) -> None:
+        """Let a loader's scripts that have waited in vain go on waiting, for locks of their own."""
+        if results is not None and CROSS_GROUP not in results:
+            self._costs.learn(transaction)
+        elif outcome in (TOO_LATE, NOT_STARTED) and transaction.source.is_loading:
+            transaction.is_interactive = True
+            self.submit(transaction)
+            return
+        self._sent(transaction, outcome, results)
 
     def _sent(
         self, transaction: Transaction, outcome: RequestOutcome, results: list[Result] | None
@@ -286,7 +302,10 @@ class Coordinator:
             if status is Status.DONE:
                 member.succeed()
             elif is_retried and not self.deadlines.is_expired(member.transaction):
-                member.is_alone = True
+                if status is Status.CONFLICT and member.is_patient:
+                    member.pool = b""  # more commits on the same keys would add to the contention
+                else:
+                    member.is_alone = True
                 self._queue.add(member)
             elif is_retried and not outcome.is_outage:
                 member.transaction.finish(EXPIRED)

@@ -44,6 +44,7 @@ from rafter_kv.server.transactions.participants import (
     Restart,
 )
 from rafter_kv.server.transactions.postponed_searches import conclude
+from rafter_kv.server.transactions.script_costs import ScriptCosts
 from rafter_kv.server.transactions.step_runner import StepRunner
 from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.slot_table import MOVED
@@ -64,7 +65,10 @@ _HOME_TICKS: Final = 600
 class InteractiveCommits:
     """The interactive commits that run in one shard, for its own clients and for other shards."""
 
-    def __init__(self, environment: ScriptEnvironment, deadlines: Deadlines) -> None:
+    def __init__(
+        self, environment: ScriptEnvironment, deadlines: Deadlines, costs: ScriptCosts
+    ) -> None:
+        self._costs = costs
         self._environment = environment
         self._deadlines = deadlines
         self._homes = relocation.Homes()
@@ -89,6 +93,8 @@ class InteractiveCommits:
     def _run(self, commit: _InteractiveCommit, end: End) -> None:
         outcome = commit.run()
         del self._running[commit]
+        for member in commit.committed:
+            self._costs.learn(member.transaction)
         end(outcome)
 
     def _execute_here(self, request: Execute, answer: Callable[[Result], None]) -> None:
@@ -135,6 +141,7 @@ class _InteractiveCommit:
         self.fiber = Fiber(front_end.slices)
         self.lease_seconds = 1
         self.reports_details = False
+        self.committed: list[Member] = []
         self.report: Report = Declined.NOT_NOW
         self._table, self._locks = front_end.table, LockSet()
         self._runner = StepRunner(environment)
@@ -154,8 +161,10 @@ class _InteractiveCommit:
         try:
             while True:
                 members = self._round.members
-                self._postpone([m for m in members if self._deadlines.is_expired(m.transaction)])
-                if not members:
+                late = [m for m in members if self._deadlines.is_expired(m.transaction)]
+                self._postpone(late)
+                # Another shard may await a report only until the earliest deadline.
+                if not members or (late and self._homes is None):
                     return EXPIRED
                 if self._try():
                     return DONE
@@ -174,7 +183,7 @@ class _InteractiveCommit:
             )
             self._postpone(late)
         if self._participants is not None:
-            self._participants.lane.is_shared = len(members) > 1
+            self._participants.lane.is_shared = _has_bystanders(members)
             self._runner.tick(self._participants)
             self._participants.renew()
 
@@ -250,7 +259,7 @@ class _InteractiveCommit:
         members, homes = self._round.members, self._homes
         self._participants, participants.local = participants, self._environment.workspaces
         participants.lane.deadline_seconds = _earliest(members)
-        participants.lane.is_shared = len(members) > 1
+        participants.lane.is_shared = _has_bystanders(members)
         key, self._runner.steps = relocation.home_key(members[0]), 0
         try:
             if homes is None:
@@ -321,6 +330,9 @@ class _InteractiveCommit:
 
     def _commit(self, participants: Participants) -> None:
         members = self._round.members
+        for member in members:
+            if member.is_patient:
+                self._renew_deadline(member)
         if not members or _earliest(members) <= self._deadlines.now_seconds():
             raise Restart(TOO_LATE)
         participants.lane.deadline_seconds = _earliest(members)
@@ -332,6 +344,7 @@ class _InteractiveCommit:
             participants.commit()
         except ScriptStopped as stop:
             raise Failure(RequestOutcome(Status.REFUSED, stop.line)) from None
+        self.committed = [*members]
         for member in members:
             if member.results is not None:
                 pairs = zip(member.transaction.steps, member.results, strict=True)
@@ -438,6 +451,10 @@ class _InteractiveCommit:
         if not self.reports_details:
             return None
         return [step.slot.times[step.position] for step in member.transaction.steps]
+
+
+def _has_bystanders(members: list[Member]) -> bool:
+    return len(members) > 1 and not all(each.is_patient for each in members)
 
 
 def _earliest(members: list[Member]) -> float:

@@ -10,14 +10,15 @@ from rafter_core.sessions.outcome import RequestOutcome
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.patience import OVERLOADED
 from rafter_kv.server.transactions.outcomes import EXPIRED
+from rafter_kv.server.transactions.script_costs import ScriptCosts
 from rafter_kv.server.transactions.timeouts import Deadlines
 
 INTERACTIVE_MEMBERS_MAX: Final = 64
 _WORK_SECONDS: Final = 0.15
 """How much longer than two of the quickest a commit may take, while clients give up."""
 _REFUSING_SECONDS: Final = 2.0
-_RENEWALS_MAX: Final = 16
-_BLIND_RENEWALS_MAX: Final = 3
+_TIMEOUTS_MAX: Final = 16
+_BLIND_TIMEOUTS_MAX: Final = 3
 
 
 @final
@@ -26,8 +27,11 @@ class RoundPace:
 
     def __init__(self, deadlines: Deadlines) -> None:
         self._deadlines = deadlines
+        self.costs = ScriptCosts()
         self.members_max = INTERACTIVE_MEMBERS_MAX
         """Of an interactive commit."""
+        self.usual_seconds = 0.0
+        """The time of recent interactive commits, up to half of the timeout."""
         self._least_seconds = float("inf")
         self._committed_seconds = self._refused_seconds = float("-inf")
 
@@ -37,6 +41,9 @@ class RoundPace:
         if not interactive_count:
             return
         self._least_seconds = min(seconds, 1.01 * self._least_seconds + 1e-4)
+        self.usual_seconds = min(
+            max(seconds, self.usual_seconds / 2), self._deadlines.timeout_seconds / 2
+        )
         target_seconds = _WORK_SECONDS + 2 * self._least_seconds
         if seconds > target_seconds and now_seconds < self._refused_seconds + _REFUSING_SECONDS:
             self.members_max = max(2, int(interactive_count * target_seconds / seconds))
@@ -58,16 +65,19 @@ class RoundPace:
     def renew(self, transaction: Transaction, is_interactive: bool) -> None:
         """Give part of a long pipeline a new deadline, if it has waited while others committed.
 
-        A shard does not see the commits of others, so scripts get a few renewals in any case.
+        A shard does not see the commits of others, so scripts get a few timeouts more in any case.
         """
-        if self._is_moving():
-            renewals_max = _RENEWALS_MAX
-        else:
-            renewals_max = _BLIND_RENEWALS_MAX if is_interactive else 0
-        may_renew = transaction.source.is_loading and transaction.renewals < renewals_max
-        if may_renew and self._deadlines.has_waited(transaction):
-            transaction.renewals += 1
-            self._deadlines.start(transaction)
+        if not transaction.source.is_loading:
+            return
+        deadlines, timeout_seconds = self._deadlines, self._deadlines.timeout_seconds
+        blind_seconds = _BLIND_TIMEOUTS_MAX * timeout_seconds if is_interactive else 0.0
+        waited_seconds = transaction.renewed_seconds
+        stalled_seconds = min(waited_seconds, deadlines.now_seconds() - self._committed_seconds)
+        has_hope = self._is_moving() or stalled_seconds < blind_seconds
+        if has_hope and waited_seconds < _TIMEOUTS_MAX * timeout_seconds:
+            used_seconds = deadlines.timeout_seconds - deadlines.left_seconds(transaction)
+            transaction.renewed_seconds += used_seconds
+            deadlines.start(transaction)
 
     def _is_moving(self) -> bool:
         deadlines = self._deadlines

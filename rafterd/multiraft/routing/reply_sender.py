@@ -125,8 +125,6 @@ class ReplySender(ReplyWriter):
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has space."""
-        if reply.times and self._router.feature_level < EXECUTION_TIMES_LEVEL:
-            reply = reply._replace(times=None)
         waiting = self._waiting.get((node, shard))
         if waiting is None:
             rest = self._post(node, shard, reply)
@@ -162,6 +160,9 @@ class ReplySender(ReplyWriter):
         """Post the first item of a reply and return the rest, or the reply if it has to wait."""
         if reply.status in _DELAYS and not self.can_delay((node, shard)):
             return None  # the node has come back with an older version, which would close the link
+        is_early = self._router.feature_level < EXECUTION_TIMES_LEVEL
+        if is_early and reply.times and (self._level_of(node) or 0) < EXECUTION_TIMES_LEVEL:
+            reply = reply._replace(times=None)
         links = self._links
         item, rest = encode_reply(reply)
         if links.post(node, shard, Channel.REPLY, item):

@@ -63,7 +63,7 @@ class Transaction:
         "is_interactive",
         "is_small",
         "messages",
-        "renewals",
+        "renewed_seconds",
         "source",
         "steps",
         "user",
@@ -79,8 +79,8 @@ class Transaction:
         self.watched: Watched | None = None
         self.deadline_seconds = 0.0
         """It does not start after this time. If 0, the coordinator sets it."""
-        self.renewals = 0
-        """How often it has got a new deadline while it queued: see `RoundPace`."""
+        self.renewed_seconds = 0.0
+        """By how much its deadline was put off while it queued: see `RoundPace`."""
         self.is_atomic = False
         """Whether a refusal of one command refuses all, as in a MULTI."""
         self.is_small = False
@@ -126,6 +126,9 @@ class TransactionRunner(Protocol):
 
     def is_needed(self, command: Arguments) -> bool:
         """Return whether a data command may use the values of several groups, as scripts may."""
+
+    def share_of(self, command: list[bytes]) -> float:
+        """Return the part of a transaction's time that a command of a long pipeline may need."""
 
     def submit(self, transaction: Transaction) -> None:
         """Execute a transaction.

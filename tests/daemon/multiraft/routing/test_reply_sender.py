@@ -188,3 +188,14 @@ def test_a_node_that_returns_with_an_older_version_gets_no_status_that_it_lacks(
     links.up.add((2, 1))
     answers.link_changed(2, 1, is_up=True)
     assert [reply.status for *_, reply in links.posted] == [ReplyStatus.DONE]
+
+
+def test_below_level_7_only_a_node_that_supports_it_gets_execution_times() -> None:
+    links, bench = Links(), RouterBench()
+    links.up.add((2, 1))
+    answers = ReplySender(links, bench.router, bench.scheduler, links.levels.get)
+    assert bench.router.feature_level < 7
+    for level in (6, 7):
+        links.levels[2] = level
+        answers.write(REQUEST, _reply(level, [1])._replace(times=[5000]))
+    assert [bool(reply.times) for *_, reply in links.posted] == [False, True]

@@ -1,0 +1,55 @@
+"""Bulk loads of scripts in several groups, with the feature level held at 6."""
+
+import pytest
+
+from tests.sim.load import SCRIPT, Application, charge_for_scripts, script
+from tests.sim.scripted import ask, let_pass, scripted
+
+ACROSS = b"done", b"a", b"b"
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    charge_for_scripts(monkeypatch)
+    monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", 6)
+    with scripted(groups=2, settings={"cluster.hold_upgrade": True}) as running:
+        yield running
+
+
+def multi(*commands):
+    return [(b"MULTI",), *commands, (b"EXEC",)]
+
+
+@pytest.mark.parametrize("keys", [(), ACROSS], ids=["one group", "across groups"])
+def test_loads_of_slow_scripts_get_no_error_and_cause_none(cluster, keys):
+    loaders, other = Application(cluster, "loader"), Application(cluster, "other")
+    for _ in range(3):
+        loaders.send([script(0.5, *keys)] * 12 + [(b"PING",)] * 30)
+    other.repeat([(b"GET", b"done")], 15, pause_seconds=0.5)
+    assert loaders.finish() == {"ok": 126}
+    assert [*other.finish()] == ["ok"]
+    assert ask(cluster, 1, "GET done") == ["36"]
+
+
+def test_contended_loads_beside_a_distant_node_only_wait(cluster):
+    delay, far = cluster.network._delay, cluster.nodes[3].host
+    links = [{far, cluster.nodes[node].host} for node in (1, 2)]
+    cluster.network._delay = lambda *ends: 0.1 if {*ends} in links else delay(*ends)
+    work = [script(0.02)] * 3 + multi(script(0.02)) * 3 + [script(0.02, *ACROSS)] * 3
+    loaders = Application(cluster, "loader")
+    for _ in range(12):
+        loaders.send(work * 3)
+    assert [*loaders.finish()] == ["ok"]
+    assert ask(cluster, 1, "GET done") == [str(12 * 3 * 9)]
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_load_waits_for_a_long_transaction_only_while_that_runs_once(cluster, node):
+    owner, loaders = (Application(cluster, name, node=node) for name in ("owner", "loader"))
+    for _ in range(4):
+        loaders.send([script(0.002, *ACROSS)] * 60)
+    let_pass(cluster, 0.1)
+    owner.send(multi(*[(b"EVAL", SCRIPT + b" ", *script(0.5)[2:])] * 12, script(0, *ACROSS)))
+    assert owner.finish() == {"ok": 15}
+    assert loaders.finish() == {"ok": 240}
+    assert 6 < loaders.longest_seconds < 8
