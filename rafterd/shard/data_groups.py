@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from time import monotonic
 from typing import Final
 
 from rafter_core.features import COLLECTIONS_LEVEL, EFFECTS_LEVEL
@@ -72,6 +73,9 @@ class DataGroups:
         with contextlib.suppress(Unservable):
             opened = self.host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
             self._connect(group, opened.machine)
+            if opened.replica.node.last_index:
+                statistics = self.scripts.front_end.clients.statistics
+                statistics.expected_slots.note_restart(group, monotonic())
 
     async def open_beside(self, group: int, own_id: int) -> None:
         """Open a newly assigned group without blocking the others. Raises Unservable."""

@@ -6,6 +6,7 @@ import logging
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
+from time import monotonic
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
@@ -487,8 +488,12 @@ class ShardServices:
 
     def tell(self, event: GroupEvent) -> None:
         """Forget a group that is out of service. Its other replicas still serve it."""
-        if isinstance(event, LeaderChanged) and event.leader == self._config.node.id:
-            self._evictor.elected(event.group, self._loop.time())
+        if isinstance(event, (LeaderChanged, GroupStopped)):
+            is_here = isinstance(event, LeaderChanged) and event.leader == self._config.node.id
+            expected = self.front.clients.statistics.expected_slots
+            expected.note_leader(event.group, is_here, monotonic())
+            if is_here:
+                self._evictor.elected(event.group, self._loop.time())
         if not isinstance(event, GroupStopped):
             return
         group = event.group

@@ -10,6 +10,7 @@ from redis.cluster import RedisCluster
 
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
@@ -69,6 +70,39 @@ def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path
             wait_for(partial(misses_a_node, node), f"node {node.node} notices")
         assert sorted(client.scan_iter()) == sorted(key.encode() for key in KEYS)
         client.close()
+
+
+def lead(cluster: Cluster, group: int, node: Node) -> None:
+    """Move a leader, and wait until all nodes list it."""
+
+    def is_listed(asked: Node) -> bool:
+        with connect(asked.client_port) as client:
+            slots = client.execute_command("CLUSTER", "SLOTS")
+        return slots[group - 1][2][1] == node.client_port + 1
+
+    move = partial(cli_passes, cluster, "leader", "move", str(group), str(node.node))
+    wait_for(lambda: move() and all(map(is_listed, cluster)))
+
+
+def test_after_a_leader_change_scan_misses_nothing_and_keys_repeats_nothing(tmp_path: Path) -> None:
+    keys = sorted(key.encode() for key in [*KEYS, "{a}"])
+    with running_cluster(tmp_path, 3, shards=1, groups=2) as cluster:
+        former, successor, _ = cluster
+        with connect(former.client_port) as client:
+            client.mset(dict.fromkeys(keys, "v"))
+        for group, node in (1, former), (2, former), (2, successor):
+            lead(cluster, group, node)
+        for is_restarted in (False, True):
+            if is_restarted:
+                former.kill()
+                former.start()
+                former.wait_ready()
+                lead(cluster, 1, former)
+                lead(cluster, 2, successor)
+            with connect(former.client_port + 1) as old, connect(successor.client_port + 1) as new:
+                assert sorted(old.scan_iter()) == keys
+                assert sorted(old.keys() + new.keys()) == keys
+                assert old.keys("{a}*") + new.keys("{a}*") == [b"{a}"]
 
 
 @pytest.mark.long

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from functools import partial
 from itertools import islice
-from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data.command_spec import Routing
@@ -13,6 +11,7 @@ from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.results import Arguments
 from rafter_kv.server.connection.routes import valid_route
+from rafter_kv.server.front_end.discovery.expected_slots import ClientHost
 from rafter_kv.server.front_end.monitoring.key_sampler import (
     KEYS_MAX,
     SEARCH_COMMANDS,
@@ -61,8 +60,8 @@ def note_keys(connection: ClientConnection, read: list[list[bytes]]) -> None:
     front_end = connection.front_end
     expected = front_end.clients.statistics.expected_slots
     host = connection.peer_address.rpartition(":")[0]
-    if connection.expected_slots is None:
-        connection.expected_slots = partial(expected.of, host, monotonic)
+    if connection.client_host is None:
+        connection.client_host = ClientHost(host, expected)
     if not connection.readonly:
         for key in _first_keys(read, _NOTED_MAX):
             expected.note(host, front_end.table, slot_of(key), connection.last_seconds)

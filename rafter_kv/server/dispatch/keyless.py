@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.features import SEARCH_LEVEL
@@ -26,7 +27,9 @@ from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.server.front_end.discovery.topology import (
+    ClusterView,
     groups_in_doubt,
+    has_primary_per_group,
     own_groups,
     possibly_former_groups,
 )
@@ -41,7 +44,7 @@ from rafter_kv.slots import slot_of_pattern
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
-    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+    from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, ReplySlot
 
 _TAG_SEARCH_BYTES: Final = 64 << 10
 
@@ -79,7 +82,7 @@ def _of_shard(
     """Return the groups that a shard's port answers for.
 
     A client that takes this shard for the only primary asks no other, even after a leader change.
-    Listings cover all slots that the client may still expect here, and so do flushes after a
+    SCAN covers all slots that the client may still expect here, and so do KEYS and flushes after a
     migration. If it knows better, it gets a key or a flush twice. Counts leave those slots out,
     since sums would be wrong.
     """
@@ -89,19 +92,41 @@ def _of_shard(
         return sorted({each.group for each in view.groups})
     groups = {*own_groups(view)}
     if spec.routing in (Routing.WALK, Routing.CURSOR):
-        former = {*table.groups} if table.epoch else possibly_former_groups(view)
-        tag_slot = _slot_of_listing(spec, command)
-        if tag_slot is not None:
-            groups |= former & {table.group_by_slot[tag_slot]}
-        elif not groups:
-            groups = former
-    # After a migration, SCAN adds the slots itself.
-    if spec.routing is Routing.WALK or (
-        is_flush if table.epoch else spec.routing is Routing.CURSOR
-    ):
+        groups |= _former_groups(front_end, view, spec, command, source, bool(groups))
+    is_scan = spec.routing is Routing.CURSOR  # which adds the slots itself after a migration
+    if (is_flush or spec.routing is Routing.WALK) if table.epoch else is_scan:
         for first, last in expected_slots(source):
             groups.update(table.group_by_slot[first : last + 1])
     return sorted(groups)
+
+
+def _former_groups(
+    front_end: Groups,
+    view: ClusterView,
+    spec: CommandSpec,
+    command: list[bytes],
+    source: CommandSource,
+    is_primary: bool,
+) -> set[int]:
+    """Return the groups that a listing adds for clients that have missed a leader change.
+
+    SCAN may repeat keys, so it adds them on suspicion. KEYS needs evidence.
+    """
+    table, host, now_seconds = front_end.table, source.client_host, monotonic()
+    former = {*table.groups} if table.epoch else possibly_former_groups(view)
+    is_scan, tag_slot = spec.routing is Routing.CURSOR, _slot_of_listing(spec, command)
+    if tag_slot is not None:
+        group = table.group_by_slot[tag_slot]
+        is_stale = not is_primary or (
+            host is not None and host.expected.is_misdirected(host.address, group, now_seconds)
+        )
+        return former & {group} if is_scan or is_stale else set()
+    if not is_primary:
+        # If no shard leads two groups, a client that takes this one for a primary lacks another.
+        return former if is_scan or has_primary_per_group(view) else set()
+    if not is_scan or host is None:
+        return set()
+    return {group for group in former if host.expected.has_led(group, now_seconds)}
 
 
 def _slot_of_listing(spec: CommandSpec, command: list[bytes]) -> int | None:

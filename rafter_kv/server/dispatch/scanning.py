@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
@@ -49,7 +50,9 @@ class _ClientScan(Rounds):
 
 def expected_slots(source: CommandSource) -> Slots:
     """Return the slots that a cluster client may expect at a shard's port."""
-    return joined(source.listed_slots + (source.expected_slots() if source.expected_slots else ()))
+    host = source.client_host
+    used = () if host is None else host.expected.of(host.address, monotonic())
+    return joined(source.listed_slots + used)
 
 
 def scan(

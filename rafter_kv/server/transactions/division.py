@@ -203,7 +203,7 @@ class Division:
         client, results = self.transaction.source, self._results
         source = results.connection = CommandSource(client.answers_for_shard)
         source.is_transaction = True
-        source.listed_slots, source.expected_slots = client.listed_slots, client.expected_slots
+        source.listed_slots, source.client_host = client.listed_slots, client.client_host
         self.is_administrative = self.is_administrative or "admin" in spec.flags
         recorder = _Recorder(self._groups, step.database)
         answered = ask_groups(recorder, spec, step.command, results, at)

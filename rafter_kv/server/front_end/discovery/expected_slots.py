@@ -2,20 +2,22 @@
 
 A shard forwards commands instead of replying MOVED, so a cluster client may keep an old layout for
 as long as it runs. The keys that it sends show that layout. Its connections come and go, so this is
-remembered by host.
+remembered by host. A host that has sent nothing may expect any group that the shard has led.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from rafter_kv.data.commands.scan_walks import Slots, joined, slots_of_groups
 from rafter_kv.slot_table import SlotTable
 
 ENTRIES_MAX: Final = 16_384
 MEMORY_SECONDS: Final = 24 * 3600.0
+STALE_SECONDS: Final = 60.0
+"""For so long, a key of a group that is led elsewhere shows that its host has an old layout."""
+_LEADING: Final = float("inf")
 
 
 class ExpectedSlots:
@@ -23,6 +25,28 @@ class ExpectedSlots:
 
     def __init__(self) -> None:
         self._used: OrderedDict[tuple[str, int], tuple[int, Slots, float]] = OrderedDict()
+        self._led_until: dict[int, float] = {}
+
+    def note_leader(self, group: int, is_here: bool, now_seconds: float) -> None:
+        """Record whether the shard leads a group from now on."""
+        if is_here:
+            self._led_until[group] = _LEADING
+        elif self._led_until.get(group) == _LEADING:
+            self._led_until[group] = now_seconds
+
+    def note_restart(self, group: int, now_seconds: float) -> None:
+        """Record a group that the shard may have led before it started."""
+        self._led_until.setdefault(group, now_seconds)
+
+    def has_led(self, group: int, now_seconds: float) -> bool:
+        """Return whether the shard may have led a group within MEMORY_SECONDS."""
+        return now_seconds - self._led_until.get(group, -_LEADING) < MEMORY_SECONDS
+
+    def is_misdirected(self, host: str, group: int, now_seconds: float) -> bool:
+        """Return whether a host has recently sent a key of a group that was led elsewhere."""
+        known = self._used.get((host, group))
+        since_seconds = max(self._led_until.get(group, -_LEADING), now_seconds - STALE_SECONDS)
+        return known is not None and known[2] > since_seconds
 
     def note(self, host: str, table: SlotTable, slot: int, now_seconds: float) -> None:
         """Record that a host has sent a key. At the limit, the entry unused for longest goes."""
@@ -33,12 +57,18 @@ class ExpectedSlots:
         if len(self._used) > ENTRIES_MAX:
             self._used.popitem(last=False)
 
-    def of(self, host: str, clock: Callable[[], float]) -> Slots:
+    def of(self, host: str, now_seconds: float) -> Slots:
         """Return the slots of the groups that a host has used within MEMORY_SECONDS."""
-        now_seconds = clock()
         return joined(
             each
             for (user, _), (_, slots, seconds) in self._used.items()
             if user == host and now_seconds - seconds < MEMORY_SECONDS
             for each in slots
         )
+
+
+class ClientHost(NamedTuple):
+    """The address of a client at a shard's port, and the shard's record of such hosts."""
+
+    address: str
+    expected: ExpectedSlots

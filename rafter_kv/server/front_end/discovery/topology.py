@@ -151,6 +151,11 @@ def possibly_former_groups(view: ClusterView) -> set[int]:
     return {group for group in changed if group % count == view.shard % count}
 
 
+def has_primary_per_group(view: ClusterView) -> bool:
+    """Return whether no shard stands for more than one group."""
+    return all(len({each.group for each in led}) <= 1 for led in Topology(view).served.values())
+
+
 def groups_in_doubt(view: ClusterView) -> list[int]:
     """Return the groups without a leader, and those whose leader cannot be reached."""
     reachable = {node.node for node in view.nodes if node.is_reachable}

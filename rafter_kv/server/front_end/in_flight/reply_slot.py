@@ -21,6 +21,7 @@ from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import OK, Result, is_error
 from rafter_kv.server.front_end.connection_state import ConnectionHold
+from rafter_kv.server.front_end.discovery.expected_slots import ClientHost
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter
 from rafter_kv.server.front_end.monitoring.slow_log import shortened
 from rafter_kv.server.front_end.wait_reasons import WaitReason
@@ -52,7 +53,7 @@ class CommandSource:
 
     __slots__ = (
         "answers_for_shard",
-        "expected_slots",
+        "client_host",
         "finds_data",
         "is_checked",
         "is_loading",
@@ -74,8 +75,8 @@ class CommandSource:
         self.is_transaction = False
         self.listed_slots: Slots = ()
         """On a shard's port: the slots that a cluster client probably expects there."""
-        self.expected_slots: Callable[[], Slots] | None = None
-        """On a shard's port: returns the slots that the client's host has used there."""
+        self.client_host: ClientHost | None = None
+        """Set on a shard's port."""
         self.protocol = 2
 
     def slot_completed(self, slot: ReplySlot) -> None:

@@ -60,7 +60,8 @@ def test_a_shard_that_leads_nothing_lists_what_it_may_have_led_and_takes_no_flus
 ) -> None:
     front_end.leaders = dict.fromkeys(front_end.groups, 2)
     with redis.Redis(port=shard.port) as client:
-        assert client.keys() == client.scan()[1] == keys_of(OWN)
+        assert client.scan()[1] == keys_of(OWN)
+        assert client.keys() == [], "the client may know all primaries"
         front_end.submitted.clear()
         assert client.dbsize() == 0
         with pytest.raises(redis.ReadOnlyError):
@@ -172,15 +173,15 @@ def tag_of(group: int) -> bytes:
     return next(b"{%d}" % n for n in range(99) if owners[slot_of(b"%d" % n)] == group)
 
 
-def test_listings_but_not_flushes_cover_a_used_group_whose_leader_has_moved(
+def test_only_scan_covers_a_used_group_whose_leader_has_moved(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     with redis.Redis(port=shard.port) as client:
         client.get(tag_of(4))
     front_end.leaders[4] = 2
     with redis.Redis(port=shard.port) as client:
-        assert client.keys() == client.scan()[1] == keys_of(OWN)
-        assert client.dbsize() == len(OWN) - 1
+        assert client.scan()[1] == keys_of(OWN)
+        assert len(client.keys()) == client.dbsize() == len(OWN) - 1
         assert client.flushall()
     assert front_end.keyspaces[4].key_count == 1
 
@@ -194,5 +195,17 @@ def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
     with redis.Redis(port=shard.port) as client:
         for group, keys in (3, []), (4, [tag_of(4)]):
             pattern = tag_of(group) + b"*"
-            assert client.keys(pattern) == [*client.scan_iter(pattern, count=1)] == keys
+            assert [*client.scan_iter(pattern, count=1)] == keys
+            assert client.keys(pattern) == [], "the client may ask the leader too"
+            client.get(tag_of(group))
+            assert client.keys(pattern) == keys
             assert client.pipeline().keys(pattern).execute() == [keys]
+
+
+def test_keys_is_complete_for_a_client_that_certainly_lacks_a_primary(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.move(range(16384), 2)
+    front_end.leaders[2] = 3
+    with redis.Redis(port=shard.port) as client:
+        assert len(client.keys()) == GROUPS
