@@ -78,7 +78,7 @@ def lead(cluster: Cluster, group: int, node: Node) -> None:
     def is_listed(asked: Node) -> bool:
         with connect(asked.client_port) as client:
             slots = client.execute_command("CLUSTER", "SLOTS")
-        return slots[group - 1][2][1] == node.client_port + 1
+        return int(slots[group - 1][2][1]) == node.client_port + 1
 
     move = partial(cli_passes, cluster, "leader", "move", str(group), str(node.node))
     wait_for(lambda: move() and all(map(is_listed, cluster)))

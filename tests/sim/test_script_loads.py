@@ -12,7 +12,7 @@ ACROSS = b"done", b"a", b"b"
 def cluster(monkeypatch):
     charge_for_scripts(monkeypatch)
     monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", 6)
-    with scripted(groups=2, settings={"cluster.hold_upgrade": True}) as running:
+    with scripted(groups=2, seed=2, settings={"cluster.hold_upgrade": True}) as running:
         yield running
 
 

@@ -53,17 +53,17 @@ def grant_time(outbound: OutboundBatch, now_seconds: float) -> None:
 
 
 def awaits_recall(route: Route, now_seconds: float) -> bool:
-    """Return whether overdue batches wait for locks at a saturated leader.
+    """Return whether overdue batches wait for locks at a saturated leader, or for a loader.
 
     It hands them back once the batches before them have run, so their outcome will be known.
     """
-    formed_seconds, timeout_seconds = route.outstanding[0].formed_seconds, route.timeout.seconds
-    return (
-        route.main is not None
-        and has_backlog(route.main, formed_seconds)
-        and now_seconds < route.locked_seconds + _GRACE_SHARE * timeout_seconds
-        and now_seconds < formed_seconds + timeout_seconds
-    )
+    first, timeout_seconds = route.outstanding[0], route.timeout.seconds
+    if route.main is None or now_seconds >= route.locked_seconds + _GRACE_SHARE * timeout_seconds:
+        return False
+    end_seconds = first.formed_seconds + timeout_seconds
+    if False in _are_others(first.slots):  # a recall from a distant leader outlasts the reserve
+        return now_seconds < end_seconds + _BACKLOG_SHARE * timeout_seconds
+    return has_backlog(route.main, first.formed_seconds) and now_seconds < end_seconds
 
 
 def expected_seconds(route: Route, ahead_count: int) -> float:
