@@ -199,7 +199,12 @@ class Execute(DirectRequest):
 
     @staticmethod
     def encode(
-        epoch: int, lease_seconds: int, packed_round: bytes, *, expects_conflict: bool
+        epoch: int,
+        lease_seconds: int,
+        packed_round: bytes,
+        *,
+        expects_conflict: bool,
+        wants_details: bool = False,
     ) -> list[bytes]:
         """Return the header of such a request."""
         return [
@@ -207,7 +212,7 @@ class Execute(DirectRequest):
             b"%d" % epoch,
             b"%d" % lease_seconds,
             b"1" if expects_conflict else b"0",
-            b"DETAILS",
+            *([b"DETAILS"] if wants_details else []),
             packed_round,
         ]
 

@@ -65,6 +65,10 @@ def note_keys(connection: ClientConnection, read: list[list[bytes]]) -> None:
     if not connection.readonly:
         for key in _first_keys(read, _NOTED_MAX):
             expected.note(host, front_end.table, slot_of(key), connection.last_seconds)
+        route = valid_route(read[0]) if read and len(read[0]) > KEYS_MAX else None
+        if route is not None and route.spec.first_key == 1:
+            group = front_end.table.group_by_slot[slot_of(read[0][1])]
+            expected.note_long(host, group, connection.last_seconds)
 
 
 def _first_keys(read: list[list[bytes]], count: int) -> list[bytes]:

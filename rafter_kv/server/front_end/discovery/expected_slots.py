@@ -25,6 +25,7 @@ class ExpectedSlots:
 
     def __init__(self) -> None:
         self._used: OrderedDict[tuple[str, int], tuple[int, Slots, float]] = OrderedDict()
+        self._sent_long: OrderedDict[tuple[str, int], float] = OrderedDict()
         self._led_until: dict[int, float] = {}
 
     def note_leader(self, group: int, is_here: bool, now_seconds: float) -> None:
@@ -46,7 +47,15 @@ class ExpectedSlots:
         """Return whether a host has recently sent a key of a group that was led elsewhere."""
         known = self._used.get((host, group))
         since_seconds = max(self._led_until.get(group, -_LEADING), now_seconds - STALE_SECONDS)
-        return known is not None and known[2] > since_seconds
+        sent_seconds = self._sent_long.get((host, group), since_seconds)
+        return sent_seconds > since_seconds or (known is not None and known[2] > since_seconds)
+
+    def note_long(self, host: str, group: int, now_seconds: float) -> None:
+        """Record a command with many keys for `is_misdirected`. It widens no flush."""
+        self._sent_long[host, group] = now_seconds
+        self._sent_long.move_to_end((host, group))
+        if len(self._sent_long) > ENTRIES_MAX:
+            self._sent_long.popitem(last=False)
 
     def note(self, host: str, table: SlotTable, slot: int, now_seconds: float) -> None:
         """Record that a host has sent a key. At the limit, the entry unused for longest goes."""

@@ -186,8 +186,9 @@ def test_only_scan_covers_a_used_group_whose_leader_has_moved(
     assert front_end.keyspaces[4].key_count == 1
 
 
+@pytest.mark.parametrize("count", [1, 100])
 def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
-    front_end: FakeFrontEnd, shard: FakeServer
+    front_end: FakeFrontEnd, shard: FakeServer, count: int
 ) -> None:
     front_end.leaders[4] = 2
     for group in (3, 4):
@@ -197,7 +198,7 @@ def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
             pattern = tag_of(group) + b"*"
             assert [*client.scan_iter(pattern, count=1)] == keys
             assert client.keys(pattern) == [], "the client may ask the leader too"
-            client.get(tag_of(group))
+            client.mget([tag_of(group)] * count)
             assert client.keys(pattern) == keys
             assert client.pipeline().keys(pattern).execute() == [keys]
 
