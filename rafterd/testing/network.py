@@ -25,6 +25,7 @@ KNOCK_SECONDS = 1.0
 
 WINDOW_BYTES = 256 << 10
 HIGH_BYTES = 64 << 10
+_ESTABLISHED, _CLOSE_WAIT = b"\x01", b"\x08"
 Address = tuple[str, int]
 
 
@@ -53,8 +54,10 @@ class FakeSocket:
         if (level, option) == (socket.IPPROTO_TCP, TCP_USER_TIMEOUT):
             self._transport.user_timeout_seconds = value / 1000
 
-    def getsockopt(self, _level: int, _option: int, _length: int = 0) -> bytes:
-        """Raise OSError: not available on a simulated socket."""
+    def getsockopt(self, level: int, option: int, length: int = 0) -> bytes:
+        """Return the first byte of TCP_INFO, the state. Raises OSError for anything else."""
+        if (level, length) == (socket.IPPROTO_TCP, 1) and option == socket.TCP_INFO:
+            return _CLOSE_WAIT if self._transport.has_unread_end() else _ESTABLISHED
         raise OSError("not available on a simulated socket")
 
     def fileno(self) -> int:
@@ -234,6 +237,10 @@ class SimTransport(asyncio.Transport):
         self._arrived.append(data)
         if self.loop is not None and len(self._arrived) == 1:
             self.loop.call_soon(self._read)
+
+    def has_unread_end(self) -> bool:
+        """Return whether the end of the stream has arrived, and waits to be read."""
+        return None in self._arrived
 
     def _read(self) -> None:
         while self._arrived and self._is_reading and not self._is_lost:

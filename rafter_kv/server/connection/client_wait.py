@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import final
+from typing import Final, final
 
+from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.patience import application_of
 from rafter_kv.version import CLIENT_NAME
+
+_CLOSE_SECONDS: Final = 0.1
+"""A client that wants no reply closes within this time."""
 
 
 @final
@@ -47,7 +51,9 @@ class ClientWait:
                 self._application_of(connection), self._closed_after_seconds, now_seconds
             )
 
-    def is_in_vain(self, connection: ClientConnection, answer_seconds: float) -> bool:
+    def is_in_vain(
+        self, connection: ClientConnection, flow: FlowControl, answer_seconds: float
+    ) -> bool:
         """See `CommandSource.gives_up_before`. A yes holds for all input up to now."""
         if self._is_in_vain or not _may_time_out(connection):
             return self._is_in_vain and connection.blocked is None
@@ -58,10 +64,19 @@ class ClientWait:
                 application, self._closed_after_seconds, answer_seconds
             )
         else:
-            asked_seconds = min(self._asked_seconds, self._now_seconds())
+            now_seconds = self._now_seconds()
+            asked_seconds = min(self._asked_seconds, now_seconds)
+            if now_seconds < asked_seconds + _CLOSE_SECONDS and connection.unanswered_commands:
+                return False  # it may yet close, and then it would see no error
             self._is_in_vain = patience.will_give_up(
                 application, self._opened_seconds, asked_seconds, answer_seconds
             )
+            watch = flow.open_watch if self._is_in_vain and flow.is_paused else None
+            if watch is not None and watch.has_closed():  # which a paused socket does not report
+                self._closed_after_seconds = now_seconds - asked_seconds
+                self._is_in_vain = patience.has_given_up(
+                    application, self._closed_after_seconds, answer_seconds
+                )
         return self._is_in_vain
 
     def patience_seconds(self, connection: ClientConnection) -> float:

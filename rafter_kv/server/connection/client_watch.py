@@ -20,6 +20,7 @@ _CHECK_SECONDS: Final = 0.5
 """A full write buffer is checked at intervals that grow from the first to this."""
 _TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
 """From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
+_TCP_ESTABLISHED: Final = b"\x01"
 
 
 class ClientWatch:
@@ -161,6 +162,16 @@ class ClientWatch:
         poll = select.poll()
         poll.register(self._socket(), select.POLLIN)
         return bool(poll.poll(0))
+
+    def has_closed(self) -> bool:
+        """Return whether the client has closed its sending side, even behind unread input."""
+        try:
+            state = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)
+        except OSError:  # a Unix socket
+            poll = select.poll()
+            poll.register(self._socket(), select.POLLRDHUP)
+            return bool(poll.poll(0))
+        return state != _TCP_ESTABLISHED
 
     def _socket(self) -> socket.socket:
         found: socket.socket = self.transport.get_extra_info("socket")

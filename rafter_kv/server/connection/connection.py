@@ -217,6 +217,7 @@ class RespConnection(ClientConnection):
             state.process(Event.CLIENT_LOST)
             flow.transport = GoneClient(self.connection_lost)
             self.resume_writing()
+            self._reader.note_close(self)
             self._reader.read_on(self)
             return
         state.process(Event.CLOSE)
@@ -248,6 +249,7 @@ class RespConnection(ClientConnection):
             self._blocking.abandon(self)
             return False
         if self._flow.has_backlog and state.is_open:
+            self._reader.note_close(self)
             return True
         state.process(Event.DRAIN)
         return bool(self._replies.slots)
@@ -291,7 +293,7 @@ class RespConnection(ClientConnection):
         self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
     def gives_up_before(self, answer_seconds: float, /) -> bool:
-        if not self._wait.is_in_vain(self, answer_seconds):
+        if not self._wait.is_in_vain(self, self._flow, answer_seconds):
             return False
         # Nobody would see the refusal of a command without a reply.
         return not any(isinstance(slot, SilentSlot) for slot in self._replies.slots)
@@ -445,6 +447,7 @@ class RespConnection(ClientConnection):
 
     def close_after_replies(self) -> None:
         """See `ClientConnection`. A blocked command gets a reply only if it is taking something."""
+        self._reader.settle_refusal(self)
         self.state.process(Event.DRAIN)
         self._flow.resume()
         if self.blocked is not None:

@@ -48,6 +48,7 @@ class RequestReader:
         "_meter",
         "_parsed_bytes",
         "_parser",
+        "_refusal",
         "_replies",
         "_turns",
     )
@@ -71,6 +72,7 @@ class RequestReader:
         self._meter = meter
         self._parsed_bytes = 0
         self._held_error: str | None = None  # a protocol error after the held commands
+        self._refusal: tuple[EarlyRefusal, int, ConnectionHold] | None = None
 
     @property
     def received_bytes(self) -> int:
@@ -150,32 +152,15 @@ class RequestReader:
         else:
             connection.close_after_replies()
 
-    def _holds_for_refusal(
-        self, connection: ClientConnection, commands: list[list[bytes]], data: bytes
-    ) -> bool:
-        """Keep a request that would wait in vain as unparsed input, and schedule its refusal."""
-        flow = self._flow
-        if not commands or self._replies.slots or flow.is_resuming:
-            return False
-        if flow.is_blocked or self._replies.pushes is not None:
-            return False
-        refusal = early_refusal(connection, commands)
-        if refusal is None:
-            return False
-        flow.unparsed += data
-        hold = connection.hold(WaitReason.OVERLOAD)
-        self._clients.refusals.add(
-            partial(self._refuse, connection, refusal, len(data), hold),
-            connection.patience_seconds(),
-            connection.front_end.slices.now_seconds,
-            flow.event_loop().call_later,
-        )
-        return True
+    def settle_refusal(self, connection: ClientConnection) -> None:
+        """Answer a request that is kept for its refusal, if any.
 
-    def _refuse(
-        self, connection: ClientConnection, refusal: EarlyRefusal, size: int, hold: ConnectionHold
-    ) -> None:
-        """Answer the kept request. It runs after all if more has followed, or a close at once."""
+        It runs after all if more input has followed, or a close that is no timeout.
+        """
+        if self._refusal is None:
+            return
+        refusal, size, hold = self._refusal
+        self._refusal = None
         state, clients, unparsed = connection.state, self._clients, self._flow.unparsed
         is_refused = state.is_open and len(unparsed) == size
         if is_refused and state.client is not Client.SENDING:
@@ -190,6 +175,38 @@ class RequestReader:
             connection.reply_at_once(refusal.replies)
         hold.end()
 
+    def note_close(self, connection: ClientConnection) -> None:
+        """Let no refusal wait for its turn: a client that has closed sends no further request."""
+        if self._refusal is not None:
+            connection.call_later(0.0, partial(self.settle_refusal, connection))
+
+    def _holds_for_refusal(
+        self, connection: ClientConnection, commands: list[list[bytes]], data: bytes
+    ) -> bool:
+        """Keep a request that would wait in vain as unparsed input, and schedule its refusal."""
+        flow = self._flow
+        if not commands or self._replies.slots or flow.is_resuming:
+            return False
+        if flow.is_blocked or self._replies.pushes is not None:
+            return False
+        refusal = early_refusal(connection, commands)
+        if refusal is None:
+            return False
+        flow.unparsed += data
+        hold = connection.hold(WaitReason.OVERLOAD)
+        self._refusal = refusal, len(data), hold
+        self._clients.refusals.add(
+            partial(self._refuse, connection, hold),
+            connection.patience_seconds(),
+            connection.front_end.slices.now_seconds,
+            flow.event_loop().call_later,
+        )
+        return True
+
+    def _refuse(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        if self._refusal is not None and self._refusal[2] is hold:
+            self.settle_refusal(connection)
+
     def _keep_input(self, connection: ClientConnection, data: bytes) -> None:
         """Parse a long read in chunks, since it may hold thousands of commands."""
         flow = self._flow
@@ -200,7 +217,9 @@ class RequestReader:
             connection.blocked is None or len(flow.unparsed) > INPUT_CHUNK_BYTES
         ):
             flow.pause()
-        if not is_begun:
+        if is_begun:
+            self.settle_refusal(connection)
+        else:
             connection.front_end.slices.begin(self._parse_chunks(connection))
 
     def _parse_chunks(self, connection: ClientConnection) -> Work:

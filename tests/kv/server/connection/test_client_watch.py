@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import struct
 from collections.abc import Callable, Iterator
@@ -212,3 +213,20 @@ def test_a_slow_client_gets_its_last_replies_before_it_is_closed(
     assert not client.ends
     client.wait(2)
     assert client.ends == ["aborted"]
+
+
+@pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX], ids=["TCP", "Unix"])
+def test_a_close_is_seen_behind_unread_input(family: socket.AddressFamily) -> None:
+    address = ("127.0.0.1", 0) if family == socket.AF_INET else ""
+    with socket.socket(family) as listener, socket.socket(family) as far_end:
+        listener.bind(address)
+        listener.listen()
+        far_end.connect(listener.getsockname())
+        with listener.accept()[0] as own_end, contextlib.closing(asyncio.new_event_loop()) as loop:
+            transport = asyncio.Transport({"socket": own_end})
+            watch = ClientWatch(RespConnection(FakeFrontEnd()), transport, loop)
+            far_end.sendall(b"PING\r\n")
+            assert not watch.has_closed()
+            far_end.close()
+            own_end.recv(64, socket.MSG_PEEK | socket.MSG_WAITALL)  # until the close arrives
+            assert watch.has_closed()
