@@ -40,7 +40,7 @@ AWAITED connections
 READ_INDEX count [database key]…
     From level 3: a follower will answer `count` reads, which use these keys among others. Returns
     [commit index, group time] once the leadership is confirmed.
-EXECUTE epoch lease in-order [DETAILS] transactions
+EXECUTE epoch lease in-order transactions
     From level 3: lock and execute an interactive commit in this shard. Returns its workspaces and
     results; [status, error]; [] to decline; or [nil] if the results are too large.
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rafter_core.features import EFFECTS_LEVEL
+from rafter_core.features import DETAILED_REPORTS_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -104,7 +104,9 @@ class FakeLanes(TransactionLanes):
         elif commands[0][0] == EXECUTE:
             self.traffic.append((group, commands, []))
             execute = self._front.coordinator.environment.execute_here
-            execute(Execute(commands[0]), lambda report: deliver([slot], [0], [report]))
+            request = Execute(commands[0])
+            request.wants_details = self._front.feature_level >= DETAILED_REPORTS_LEVEL
+            execute(request, lambda report: deliver([slot], [0], [report]))
             return
         else:
             results = self._answer(group, commands)

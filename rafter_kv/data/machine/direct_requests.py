@@ -95,7 +95,7 @@ class CallReport(NamedTuple):
     writes: int
     """0 without writes, otherwise `WRITES` plus the messages that the call's scripts published.
 
-    Up to 0.6.0, leaders send 1 for any writes, and coordinators only compare it with 0."""
+    It is 1 for any writes unless both nodes support `DETAILED_REPORTS_LEVEL`."""
 
 
 class Renew(WorkspaceRequest):
@@ -193,18 +193,13 @@ class Execute(DirectRequest):
         self.epoch = int(header[1])
         self.lease_seconds = int(header[2])
         self.expects_conflict = header[3] == b"1"
-        self.wants_details = len(header) > 5
-        """Whether the sender reads all fields of a `MemberReport`. 0.6.0 ignores that word."""
         self.packed_round = header[-1]
+        self.wants_details = False
+        """Set by the receiver if the sender supports all fields of a `MemberReport`."""
 
     @staticmethod
     def encode(
-        epoch: int,
-        lease_seconds: int,
-        packed_round: bytes,
-        *,
-        expects_conflict: bool,
-        wants_details: bool = False,
+        epoch: int, lease_seconds: int, packed_round: bytes, *, expects_conflict: bool
     ) -> list[bytes]:
         """Return the header of such a request."""
         return [
@@ -212,7 +207,6 @@ class Execute(DirectRequest):
             b"%d" % epoch,
             b"%d" % lease_seconds,
             b"1" if expects_conflict else b"0",
-            *([b"DETAILS"] if wants_details else []),
             packed_round,
         ]
 

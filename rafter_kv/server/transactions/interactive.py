@@ -399,7 +399,6 @@ class _InteractiveCommit:
                 self.lease_seconds,
                 packed,
                 expects_conflict=round_.expects_conflict,
-                wants_details=True,
             )
             report = decode_report(participants.ask(home, request))
         if isinstance(report, RequestOutcome):

@@ -30,7 +30,7 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL
+from rafter_core.features import DETAILED_REPORTS_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.slices import Slices
 from rafter_kv.data.command_spec import Trait
@@ -263,6 +263,7 @@ class ScriptService(ScriptHooks):
         first.attempt = max(first.attempt, request.attempt)
         if first is request:
             self._environment.workspaces[self._replica.group] = self._workspaces
+            step.wants_details = self._service.sender_supports(request, DETAILED_REPORTS_LEVEL)
             self._environment.execute_here(step, partial(self._executed, request))
 
     def _executed(self, request: Request, report: Result) -> None:

@@ -24,6 +24,7 @@ from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import DETAILED_REPORTS_LEVEL
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -289,7 +290,9 @@ class Workspaces(LocalWorkspaces):
             for command in commands[1:]:
                 results.append(self._execute(workspace, evaluator, command))
                 times.append(fiber.lap())
-            writes = WRITES + evaluator.message_count if evaluator.overlay.written_bytes else 0
+            writes = int(evaluator.overlay.written_bytes > 0)
+            if writes and service.sender_supports(request, DETAILED_REPORTS_LEVEL):
+                writes = WRITES + evaluator.message_count
             results[0] = [*CallReport(workspace.token, writes)]
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)

@@ -77,9 +77,12 @@ class ReplySender(ReplyWriter):
         else:
             holds[-1].replies.append(reply)
 
+    def supports(self, origin: Origin, level: int) -> bool:
+        return origin is None or (self._level_of(origin[0]) or 0) >= level
+
     def can_delay(self, origin: Origin) -> bool:
         """Tell whether a router knows DELAY and RELEASE. Otherwise only `hold` is possible."""
-        return origin is None or (self._level_of(origin[0]) or 0) >= DELAYED_RESULTS_LEVEL
+        return self.supports(origin, DELAYED_RESULTS_LEVEL)
 
     def delay(self, request: Request, positions: list[int]) -> Callable[[], None]:
         """Keep some results of an unanswered request from their clients until the result is called.
@@ -161,7 +164,7 @@ class ReplySender(ReplyWriter):
         if reply.status in _DELAYS and not self.can_delay((node, shard)):
             return None  # the node has come back with an older version, which would close the link
         is_early = self._router.feature_level < EXECUTION_TIMES_LEVEL
-        if is_early and reply.times and (self._level_of(node) or 0) < EXECUTION_TIMES_LEVEL:
+        if is_early and reply.times and not self.supports((node, shard), EXECUTION_TIMES_LEVEL):
             reply = reply._replace(times=None)
         links = self._links
         item, rest = encode_reply(reply)

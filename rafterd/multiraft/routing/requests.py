@@ -220,6 +220,10 @@ class ReplyWriter:
         """Send `reply`, or a page of it, to the router that made `request`."""
         raise NotImplementedError
 
+    def supports(self, origin: tuple[int, int] | None, level: int) -> bool:
+        """Tell whether a router is known to support a feature level, active or not."""
+        return origin is None or level == 0
+
 
 def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) -> Reply:
     """Return the reply to a request that this process has not executed."""
