@@ -10,6 +10,7 @@ from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RU
 from rafter_kv.costs import Incremental
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, Request
+from rafter_kv.data.search.language.schema import schema_of
 from rafter_kv.data.search.parts import (
     Summary,
     decode,
@@ -22,6 +23,7 @@ from rafter_kv.data.search.protocol import (
     ALONE,
     ANSWER,
     CHECK,
+    FORBIDDEN,
     IN_PORTIONS,
     INFO,
     LIST,
@@ -33,6 +35,7 @@ from rafter_kv.data.search.protocol import (
     REQUEST,
     RESUME,
     TAGVALS,
+    uncovered,
 )
 from rafter_kv.data.search.results.information import information, tag_values
 from rafter_kv.data.search.results.replies import BOTH, replying, whole
@@ -142,18 +145,39 @@ def _concluding(
 
 
 def checking(
-    groups: Groups, command: Arguments, positions: tuple[int, ...], grants: bytes, patterns: bytes
+    groups: Groups,
+    command: Arguments,
+    positions: tuple[int, ...],
+    grants: bytes,
+    patterns: list[bytes],
 ) -> Incremental[None]:
     """Raise CommandError unless the grants cover the indexes that a command names at `positions`.
 
-    The encoded `patterns`, if any, grant further keys. An unknown name is left to the command.
+    Failing that, the key `patterns` together may cover them. An unknown name is left to
+    the command.
     """
     for at in positions:
-        request = [REQUEST, CHECK, grants, patterns, command[0], command[at]]
+        request = [REQUEST, CHECK, grants, b"", command[0], command[at]]
         results = yield from groups.asking([request.copy() for _ in range(groups.count)])
+        if patterns and FORBIDDEN in results:
+            results = yield from _checking_patterns(groups, command[at], patterns)
         for result in results:
             if isinstance(result, str) and not result.endswith(NO_SUCH_INDEX):
                 raise CommandError(result)
+
+
+def _checking_patterns(
+    groups: Groups, name: bytes, patterns: list[bytes]
+) -> Incremental[list[Result]]:
+    """Return the groups' errors. CHECK knows only prefixes, so it fetches the definitions."""
+    results = yield from _gathering(groups, [INFO, name], None, b"")
+    for result in results:
+        if not isinstance(result, str):
+            words: Any = yield from whole(result)
+            schema = schema_of(tuple(Summary(*decode(words[1])).definition))
+            if (yield from uncovered(patterns, schema.prefixes)):
+                return [FORBIDDEN]
+    return [result for result in results if isinstance(result, str)]
 
 
 def _asking(

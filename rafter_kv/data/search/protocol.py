@@ -9,7 +9,7 @@ MEASURE  Return [nil, statistics]. The caller has locked all groups.
 OPEN     Return [ticket, statistics].
 ANSWER   Answer the command by `context`, which is [ticket or nil, the statistics of all groups].
          The result is OUTDATED unless the answer has held since the ticket.
-CHECK    Only check the grants. `context` may list patterns that grant further keys.
+CHECK    Only check the grants.
 
 From feature level 6, a step may have the prefix IN_PORTIONS: see `portions`. Its result may then be
 PENDING, followed by a name. That is the `context` of two further steps, which need no command:
@@ -84,10 +84,10 @@ def pack_grants(permissions: Iterable[Iterable[bytes]]) -> bytes:
     return b"" if any(b"" in prefixes for prefixes in grants) else encode(grants)
 
 
-def uncovered(patterns: bytes, prefixes: Sequence[bytes]) -> Incremental[list[bytes]]:
-    """Return the prefixes that may have keys which none of the encoded patterns matches."""
+def uncovered(patterns: Sequence[bytes], prefixes: Sequence[bytes]) -> Incremental[list[bytes]]:
+    """Return the prefixes that may have keys which none of the patterns matches."""
     rest = {*prefixes}
-    for text in decode(patterns):
+    for text in patterns:
         pattern = yield from parse_pattern(text)
         covered = yield from pattern.covered(sorted(rest))
         rest.difference_update(covered)

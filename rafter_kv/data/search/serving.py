@@ -29,7 +29,6 @@ from rafter_kv.data.search.protocol import (
     RESUME,
     WAITERS,
     check_grants,
-    uncovered,
 )
 from rafter_kv.data.search.resources import Account
 from rafter_kv.data.search.scanning import Scan
@@ -64,10 +63,7 @@ def serving(
     if command[0] == LIST:
         return [b"", encode(sorted(INDEXES.of(sources[0].keyspace)))]
     name, definition = resolve(sources[0].keyspace, command[1])
-    prefixes: Sequence[bytes] = schema_of(definition).prefixes
-    if step == CHECK and context:
-        prefixes = yield from uncovered(context, prefixes)
-    check_grants(grants, prefixes)
+    check_grants(grants, schema_of(definition).prefixes)
     if step == CHECK:
         return [b""]
     if not (LIBRARIES.is_loaded or LIBRARIES.failure or is_locked):

@@ -16,10 +16,10 @@ from typing import Any, Final, TypeAlias
 
 from rafter_core.features import SEARCH_PORTIONS_LEVEL
 from rafter_kv.costs import Incremental, keeping_result
+from rafter_kv.data.algorithms.patterns import literal_prefix
 from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped
 from rafter_kv.data.search.coordination import Groups, checking, releasing, searching
-from rafter_kv.data.search.parts import encode
 from rafter_kv.data.search.portions import HOLD_SECONDS, PORTION_SECONDS
 from rafter_kv.data.search.protocol import (
     INTERRUPTED,
@@ -77,6 +77,14 @@ def _patterns_of(user: User, command: Arguments) -> list[list[bytes]]:
     ]
 
 
+def _beyond_grants(user: User, command: Arguments) -> list[bytes]:
+    """Return a user's patterns, if they may allow a change of an index that its grants do not."""
+    selectors = [] if deletes_documents(command) else _patterns_of(user, command)
+    patterns = [each for some in selectors for each in some if each.endswith(b"*")]
+    has_globs = any(literal_prefix(each) != each[:-1] for each in patterns)
+    return patterns if has_globs or len(selectors) > 1 else []
+
+
 class LockedGroups(Groups):
     """The groups of a transaction, for one command. If its commit `is_shared`, others wait."""
 
@@ -99,8 +107,7 @@ class LockedGroups(Groups):
         """Return the error for a change of an index, unless the user has access to its keys."""
         try:
             if user is not None and (grants := grants_of(user, command)):
-                owned = [each for some in _patterns_of(user, command) for each in some]
-                patterns = b"" if deletes_documents(command) else encode(owned)
+                patterns = _beyond_grants(user, command)
                 fiber.finish(checking(self, command, INDEX_POSITIONS[command[0]], grants, patterns))
         except CommandError as error:
             return error.line
