@@ -6,7 +6,7 @@ Stored values carry no name of their type, so only their structure can tell.
 from __future__ import annotations
 
 import json
-from enum import Enum
+from enum import Enum, EnumType
 from types import UnionType
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
@@ -30,9 +30,8 @@ def resembles(annotation: Any, found: Any) -> bool:
     cls, inner = get_origin(annotation) or annotation, get_args(annotation)
     if cls in (Union, UnionType):
         return any(resembles(each, found) for each in inner)
-    if cls is Literal or (isinstance(cls, type) and issubclass(cls, Enum)):
-        choices: Any = inner or cls
-        return type(found) in {type(_plain(each)) for each in choices}
+    if choices := _choices(annotation):
+        return type(found) in map(type, choices)
     if is_model(cls):
         return _resembles_model(cls, found)
     if not isinstance(found, list | dict):
@@ -48,7 +47,8 @@ def resembles(annotation: Any, found: Any) -> bool:
     if isinstance(kind, kinds.TupleType):
         return len(inner) == len(found) and any(map(resembles, inner, found))
     if isinstance(found, dict):
-        return any(resembles(inner[-1], each) for each in found.values())
+        has_known_key = any(each in found for each in _choices(bare(inner[0])))
+        return has_known_key or any(resembles(inner[-1], each) for each in found.values())
     return any(resembles(inner[0], each) for each in found)
 
 
@@ -86,7 +86,7 @@ def _resembles_record(cls: Any, kind: Any, found: Any) -> bool:
 
 
 def _has_fields(fields: list[_Field], found: dict[Any, Any]) -> bool:
-    """Tell whether a record has most of the fields, all required ones, and the same tags."""
+    """Tell whether a record has most fields or no others, all required ones, and the same tags."""
     shared = 0
     for keys, is_required, annotation in fields:
         values = [found[key] for key in keys if key in found]
@@ -95,7 +95,14 @@ def _has_fields(fields: list[_Field], found: dict[Any, Any]) -> bool:
         if has_other_tag or (is_required and not values):
             return False
         shared += bool(values)
-    return 2 * shared > len(fields)
+    return 2 * shared > len(fields) or 0 < shared == len(found)
+
+
+def _choices(annotation: Any) -> list[object]:
+    """Return the values of an enumeration or a Literal; none for other types."""
+    if get_origin(annotation) is Literal:
+        return [*map(_plain, get_args(annotation))]
+    return [*map(_plain, annotation)] if isinstance(annotation, EnumType) else []
 
 
 def _plain(choice: object) -> object:

@@ -77,3 +77,15 @@ def test_a_union_of_records_is_stopped_only_by_its_own_kinds():
     tagged = msgspec.defstruct("Seat", [("id", int)], tag=True)
     assert stops(tagged, {"type": "Seat", "number": 1})
     assert not stops(tagged, {"type": "Meal", "id": 1})
+
+
+def test_a_newer_record_that_omits_most_of_its_fields_stops_a_transaction():
+    fields = [("status", Status), ("note", str, ""), ("meal", str, "")]
+    sparse = msgspec.defstruct("Booking", fields, omit_defaults=True)
+    assert stops(sparse, {"status": "held"})
+    assert not stops(sparse, {"status": "open", "balance": 5})
+
+
+def test_a_new_member_of_an_enumeration_stops_a_transaction_also_as_a_key():
+    assert stops(dict[Status, int], {"paid": 1, "held": 2})
+    assert not stops(dict[Status, int], {"balance": 5})
