@@ -53,3 +53,12 @@ def test_a_load_waits_for_a_long_transaction_only_while_that_runs_once(cluster, 
     assert owner.finish() == {"ok": 15}
     assert loaders.finish() == {"ok": 240}
     assert 6 < loaders.longest_seconds < 8
+
+
+def test_a_load_of_different_sources_takes_few_round_trips(cluster):
+    delay, hosts = cluster.network._delay, {node.host for node in cluster.nodes.values()}
+    cluster.network._delay = lambda *ends: 0.02 if len(hosts & {*ends}) == 2 else delay(*ends)
+    source, loader = b"return redis.call('SET', KEYS[1], '%b')", Application(cluster, "loader")
+    loader.send([(b"EVAL", source % (b"x" * size), b"1", b"a") for size in range(200)])
+    assert loader.finish() == {"ok": 200}
+    assert loader.longest_seconds < 1

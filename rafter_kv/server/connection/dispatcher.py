@@ -502,7 +502,7 @@ def submit_scripts(
         if route is None:
             break
         if factor == JOINED:
-            filled += coordinator.share_of(commands[at - 1])
+            filled += coordinator.share_of(connection, commands[at - 1])
         if filled >= 1 or not replies.enter_window(
             slot, at, factor * route.weight_of(commands[at])
         ):

@@ -82,8 +82,8 @@ class Coordinator:
             return changes_functions(command)
         return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)
 
-    def share_of(self, command: list[bytes]) -> float:
-        return self._costs.share_of(command)
+    def share_of(self, source: CommandSource, command: list[bytes]) -> float:
+        return self._costs.share_of(source, command)
 
     def submit(self, transaction: Transaction) -> None:
         front_end = self._front_end

@@ -59,6 +59,7 @@ class CommandSource:
         "is_loading",
         "is_transaction",
         "listed_slots",
+        "new_script_share",
         "protocol",
         "trip_seconds_max",
     )
@@ -70,6 +71,8 @@ class CommandSource:
         self.is_checked = False
         self.is_loading = False
         """Whether its present pipeline is long, for example longer than its window."""
+        self.new_script_share = 0.0
+        """The estimate for unknown scripts while it keeps sending such: see `ScriptCosts`."""
         self.trip_seconds_max = UNLIMITED
         """Set for the window if its own transaction has just made the round trips long."""
         self.is_transaction = False

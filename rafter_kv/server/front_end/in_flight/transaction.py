@@ -127,7 +127,7 @@ class TransactionRunner(Protocol):
     def is_needed(self, command: Arguments) -> bool:
         """Return whether a data command may use the values of several groups, as scripts may."""
 
-    def share_of(self, command: list[bytes]) -> float:
+    def share_of(self, source: CommandSource, command: list[bytes]) -> float:
         """Return the part of a transaction's time that a command of a long pipeline may need."""
 
     def submit(self, transaction: Transaction) -> None:
