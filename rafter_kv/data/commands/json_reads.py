@@ -5,7 +5,7 @@ from typing import Final
 
 from rafter_core.features import JSON_LEVEL, SEARCH_RULES_LEVEL
 from rafter_kv.costs import Incremental
-from rafter_kv.data.command_spec import Access, Routing, Trait
+from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.declare import READ
 from rafter_kv.data.commands.json_access import (
     PER_DOCUMENT,
@@ -277,14 +277,9 @@ def _scalar(node: Node, kind: str) -> Result:
     return None if kind == NULL else number_result(node.number())
 
 
-def _size_access(arguments: Arguments) -> Access:
-    """Treat only the size of a whole document as metadata, like MEMORY USAGE."""
-    return Access.METADATA if len(arguments) == 3 or arguments[3] in (b"$", b".") else Access.READ
-
-
 @command(b"JSON.DEBUG|MEMORY", -3, READ, "8.0.0",
          "Returns the sizes in bytes of the JSON values at a path.", PER_DOCUMENT,
-         positions=(2, 2, 1), access=_size_access, traits=Trait.NONE,
+         positions=(2, 2, 1), traits=Trait.NONE,
          differs="Returns the length of the compact text, as it is stored.")  # fmt: skip
 @incremental
 def json_memory(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:

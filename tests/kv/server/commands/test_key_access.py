@@ -54,12 +54,7 @@ def test_a_json_filter_that_compares_needs_read_access() -> None:
 def test_the_sizes_of_json_values_need_read_access() -> None:
     assert not may(b"%W~*", "JSON.DEBUG MEMORY k $.pin")
     assert may(b"%R~*", "JSON.DEBUG MEMORY k $.pin")
-
-
-def test_the_size_of_a_whole_document_needs_no_read_access() -> None:
-    for path in ("", "$", "."):
-        assert may(b"%W~k", f"JSON.DEBUG MEMORY k {path}")
-        assert not may(b"~other", f"JSON.DEBUG MEMORY k {path}")
+    assert not may(b"%W~*", "JSON.DEBUG MEMORY k")
 
 
 def test_a_json_filter_needs_read_access_only_to_its_own_key() -> None:
