@@ -37,7 +37,7 @@ _LASTING_STARTS_PER_SECOND: Final = 1300
 _OLDEST_EVERY: Final = 4
 """One of so many paced starts goes to the oldest connection, which bounds its wait."""
 _PAUSE_SECONDS: Final = 0.002
-"""Between paced rounds. It counts as CPU time, for a shard that only waits for its leaders."""
+"""Between paced rounds. Each starts a connection, even if the shard only waits for its leaders."""
 _PEEK_BYTES: Final = 2048
 _PEEK: Final = int(socket.MSG_PEEK | socket.MSG_DONTWAIT)
 _LIMITS: Final = ParserLimits(_PEEK_BYTES, _PEEK_BYTES, _PEEK_BYTES)

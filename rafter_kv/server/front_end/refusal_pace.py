@@ -24,7 +24,7 @@ CallLater = Callable[[float, Callable[[], None]], object]
 
 @final
 class RefusalPace:
-    """Holds at most one refusal of each connection."""
+    """Holds the refusals of about the last second."""
 
     __slots__ = ("_count", "_lag_seconds", "_polled_seconds", "_turn_seconds", "_waiting")
 
