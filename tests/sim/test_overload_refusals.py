@@ -116,7 +116,8 @@ def test_a_connection_that_is_drained_loses_no_request_that_was_kept_for_refusal
 
 
 @pytest.mark.interpreted
-def test_a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends(monkeypatch):
+@pytest.mark.parametrize("first", [WORK, [INCR]], ids=["after a backlog", "from the start"])
+def test_a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends(monkeypatch, first):
     """The router's queue stays short, and no batch is full."""
     begin_slot = ReplyQueue.begin_slot
 
@@ -128,7 +129,7 @@ def test_a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends(
     monkeypatch.setattr(ReplyQueue, "begin_slot", begin_slowly)
     with scripted(nodes=1) as cluster:
         pool = Application(cluster, "pool", 1.0)
-        pool.offer(WORK, 3 / COST, 4)
+        pool.offer(first, 3 / COST, 4)
         pool.offer([INCR], 200, 4)
         outcomes = pool.offer([INCR], 200, 4)
         assert GAVE_UP not in outcomes

@@ -1,4 +1,4 @@
-"""Refuses a request on arrival, if its group's queue is longer than its client will wait.
+"""Refuses a request on arrival, if it would queue for longer than its client will wait.
 
 That costs far less than queueing it first. And its connection is soon free again, so the client's
 pool opens no further ones.
@@ -41,14 +41,25 @@ def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> 
     if not keys:
         return None
     group = connection.groups.group_by_slot[slot_of(keys[0])]
-    # Requests that wait for their turn are in no queue yet. They are taken to be like this one.
-    ahead_count = connection.front_end.messages.turns.waiting_count * len(inner)
-    if not connection.front_end.clients.round_trips.is_in_vain(group, connection, ahead_count):
+    if not _is_in_vain(connection, group, len(inner)):
         return None
     if is_transaction:
         replies = b"+OK\r\n" + b"+QUEUED\r\n" * len(inner) + _LINE
         return EarlyRefusal(len(commands), [(b"EXEC", 1)], replies)
     return EarlyRefusal(len(commands), runs, _LINE * len(commands))
+
+
+def _is_in_vain(connection: ClientConnection, group: int, count: int) -> bool:
+    """Return whether the wait for a turn, or that for the group's leader, would be too long."""
+    front_end = connection.front_end
+    turns, trips = front_end.messages.turns, front_end.clients.round_trips
+    if turns.standing_seconds:
+        now_seconds = front_end.slices.now_seconds()
+        if connection.gives_up_before(now_seconds + turns.standing_seconds + trips.seconds):
+            trips.note_overload(now_seconds)
+            return True
+    # Requests that wait for their turn will queue before this one. They are taken to be like it.
+    return trips.is_in_vain(group, connection, turns.waiting_count * count)
 
 
 def _is(command: list[bytes], name: bytes) -> bool:

@@ -94,7 +94,8 @@ class RequestReader:
             commands = parser.feed(data)
         except ProtocolError as caught:
             commands, error = caught.commands, caught.text
-        if self._turns.now_seconds < clients.round_trips.overload_end_seconds:
+        turns = self._turns
+        if turns.now_seconds < clients.round_trips.overload_end_seconds or turns.standing_seconds:
             is_whole = error is None and not (is_resumed or parser.is_mid_request)
             if is_whole and self._holds_for_refusal(connection, commands, data):
                 return

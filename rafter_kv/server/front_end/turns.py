@@ -10,12 +10,22 @@ from rafter_core.slices import Slices
 
 TURN_SECONDS: Final = 0.01
 """An iteration may hold the end of one turn and all of the next."""
+_STANDING_SECONDS: Final = 0.2
 
 
 class Turns:
     """Work that finds the turn over waits for a later iteration, first come, first served."""
 
-    __slots__ = ("_clock", "_end_seconds", "_has_iterated", "_slices", "_waiting", "now_seconds")
+    __slots__ = (
+        "_action_seconds",
+        "_clock",
+        "_end_seconds",
+        "_has_iterated",
+        "_slices",
+        "_waiting",
+        "now_seconds",
+        "standing_seconds",
+    )
 
     def __init__(self, slices: Slices) -> None:
         """Use the clock and the event loop of `slices`."""
@@ -23,6 +33,9 @@ class Turns:
         self._clock = slices.now_seconds
         self.now_seconds = 0.0
         """The time that `is_over` has last read."""
+        self.standing_seconds = 0.0
+        """The expected wait for a turn, or 0 if that is short."""
+        self._action_seconds = 0.0  # between two actions, while others wait
         self._end_seconds = 0.0
         self._has_iterated = True  # since the turn began
         self._waiting: deque[Callable[[], None]] = deque()
@@ -45,6 +58,7 @@ class Turns:
     def wait(self, action: Callable[[], None]) -> None:
         """Call `action` in a later turn."""
         self._waiting.append(action)
+        self._estimate()
         if self._has_iterated:
             self._begin()
 
@@ -55,8 +69,20 @@ class Turns:
 
     def _iterated(self) -> None:
         self._has_iterated = True
-        waiting = self._waiting
+        waiting, count, last_end_seconds = self._waiting, 0, self._end_seconds
         if waiting:
             self._begin()
         while waiting and not self.is_over():
             waiting.popleft()()
+            count += 1
+        if waiting and count:
+            seconds = (self._end_seconds - last_end_seconds) / count
+            seconds = min(seconds, 2 * self._action_seconds + 1e-4)  # one pause is no trend
+            self._action_seconds += (seconds - self._action_seconds) / 4
+        elif not waiting:
+            self._action_seconds = 0.0
+        self._estimate()
+
+    def _estimate(self) -> None:
+        seconds = len(self._waiting) * self._action_seconds
+        self.standing_seconds = seconds if seconds >= _STANDING_SECONDS else 0.0
