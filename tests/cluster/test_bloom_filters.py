@@ -191,7 +191,7 @@ def test_an_import_can_still_skip_filters_below_their_level(
     assert "were left out" in log.read_text()
     assert (skipping.returncode, strict.returncode) == (0, 1), skipping.stderr
     assert b"1 keys imported" in skipping.stdout
-    assert b"once its upgrade is finalized (2)" in skipping.stderr
+    assert b"after `rafter-cli upgrade finalize` (2)" in skipping.stderr
 
 
 def test_filters_stop_an_import_before_its_first_write_while_the_upgrade_is_held(
@@ -212,7 +212,7 @@ def test_filters_stop_an_import_before_its_first_write_while_the_upgrade_is_held
         for origin in (*files, ["--follow", f"redis://{HOST}:{source.port}"]):
             strict = cli(held, "import", *origin)
             assert (strict.returncode, target.dbsize()) == (1, 0)
-            assert b"finalized; --skip-unsupported leaves them out" in strict.stderr
+            assert b"finalize`; --skip-unsupported leaves them out" in strict.stderr
         for origin in files:
             assert cli(held, "import", "--skip-unsupported", *origin).returncode == 0
         assert sorted(target.keys()) == [b"other", b"plain"]

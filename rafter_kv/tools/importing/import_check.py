@@ -37,7 +37,7 @@ VALUE_BYTES_DEFAULT: Final = 64 << 20
 BYTES_MAX: Final = 512 << 20
 """No setting allows a longer string or member."""
 INDEXES_LEFT_OUT: Final = f"not imported: {INDEXES}; create the indexes again with FT.CREATE"
-EARLY_FILTERS: Final = "Bloom filters, which the cluster takes once its upgrade is finalized"
+EARLY_FILTERS: Final = "Bloom filters, which the cluster takes after `rafter-cli upgrade finalize`"
 
 
 def supported(
