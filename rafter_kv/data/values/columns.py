@@ -83,6 +83,19 @@ class Strings:
         data = bytes(self._data)
         return [self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]] for at in offsets]
 
+    def position(self, string: bytes, low: int, high: int) -> int:
+        """Return where a string belongs in a sorted range, as `bisect_left` does."""
+        # Slices of bytes are cheaper than those of a bytearray, which pays for a short copy.
+        data = bytes(self._data) if len(self._data) < 512 * min(high - low - 1, 64) else b""
+        while low < high:
+            middle = (low + high) >> 1
+            at: int = self._offsets[middle] if len(data) > 0 else -1
+            if (self.get(middle) if at < 0 else data[at + 1 : at + 1 + data[at]]) < string:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
     def insert(self, index: int, string: bytes) -> None:
         """Insert a string before an index."""
         if len(string) > self.short_bytes_max:

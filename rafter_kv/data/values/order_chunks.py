@@ -112,16 +112,9 @@ class ColumnChunk(OrderChunk):
         if low == self.count or scores[low] != score:
             return low
         high: int = low + 1
-        member: bytes = entry[1]
         if high < self.count and scores[high] == score:
             high = _right(scores, score, high)
-        while low < high:
-            middle = (low + high) >> 1
-            if self.members.get(middle) < member:
-                low = middle + 1
-            else:
-                high = middle
-        return low
+        return self.members.position(entry[1], low, high)
 
     def at(self, index: int) -> Any:  # noqa: ANN401
         return self.scores[index], self.members.get(index)
