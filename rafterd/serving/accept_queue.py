@@ -123,7 +123,7 @@ class AcceptQueue:
     def _close_departed(self) -> None:
         """Close the oldest connections while their clients have left after a mere handshake."""
         waiting = self._waiting
-        for _ in range(_ACCEPTS_MAX // _POLLED_COUNT):
+        for _ in range(0, min(len(waiting), _ACCEPTS_MAX), _POLLED_COUNT):
             oldest, poll = [*islice(waiting, _POLLED_COUNT)], select.poll()
             for stream in oldest:
                 poll.register(stream, select.POLLRDHUP)

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, final
+from typing import final
 
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.patience import application_of
+from rafter_kv.server.front_end.patience import CLOSE_SECONDS, application_of
 from rafter_kv.version import CLIENT_NAME
-
-_CLOSE_SECONDS: Final = 0.1
-"""A client that wants no reply closes within this time."""
 
 
 @final
@@ -66,7 +63,7 @@ class ClientWait:
         else:
             now_seconds = self._now_seconds()
             asked_seconds = min(self._asked_seconds, now_seconds)
-            if now_seconds < asked_seconds + _CLOSE_SECONDS and connection.unanswered_commands:
+            if now_seconds < asked_seconds + CLOSE_SECONDS and connection.unanswered_commands:
                 return False  # it may yet close, and then it would see no error
             self._is_in_vain = patience.will_give_up(
                 application, self._opened_seconds, asked_seconds, answer_seconds

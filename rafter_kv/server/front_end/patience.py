@@ -16,6 +16,8 @@ OVERLOADED: Final = RequestOutcome(
     "-BUSY The server is overloaded, and cannot answer before this client's timeout; "
     "nothing was executed",
 )
+CLOSE_SECONDS: Final = 0.1
+"""How long a refusal waits, to see whether its client closes without reading."""
 TIMEOUT_SECONDS_MIN: Final = 0.2
 """A connection that closes sooner did not want the reply."""
 MEMORY_SECONDS: Final = 60.0

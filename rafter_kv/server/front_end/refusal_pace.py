@@ -10,8 +10,8 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Final, final
 
-_DELAY_SECONDS: Final = 0.1
-"""Long enough to see that a client has closed without waiting for its reply."""
+from rafter_kv.server.front_end.patience import CLOSE_SECONDS
+
 _DELAY_SECONDS_MAX: Final = 1.0
 _GAP_SECONDS: Final = 0.005
 _POLL_SECONDS: Final = 0.015
@@ -46,7 +46,7 @@ class RefusalPace:
         now_seconds = clock()
         turn_seconds = self._turn_seconds + _GAP_SECONDS - now_seconds
         patience_seconds -= 2 * self._lag_seconds
-        seconds = max(_DELAY_SECONDS, min(turn_seconds, patience_seconds, _DELAY_SECONDS_MAX))
+        seconds = max(CLOSE_SECONDS, min(turn_seconds, patience_seconds, _DELAY_SECONDS_MAX))
         self._turn_seconds = max(self._turn_seconds, now_seconds + seconds)
         self._count += 1
         heappush(self._waiting, (now_seconds + seconds, self._count, refuse))
