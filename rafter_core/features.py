@@ -82,6 +82,7 @@ GATEWAYS_LEVEL: Final = 6  # a Pub/Sub message crosses to a node once, if both n
 EXECUTION_TIMES_LEVEL: Final = 7  # replies have the execution time of each command; RAFTER.TOP
 DELAYED_RESULTS_LEVEL: Final = 7  # a router delays single results, if both nodes support it
 DETAILED_REPORTS_LEVEL: Final = 7  # CALL and EXECUTE report messages, if both nodes support it
+STAND_INS_LEVEL: Final = 7  # a shard learns that it was listed as a primary, if it supports that
 LOADED_SCRIPTS_LEVEL: Final = 7  # the scripts of SCRIPT LOAD are evicted last
 BLOOM_LEVEL: Final = 7
 FINALIZE_LEVEL: Final = 7  # ACL rules may name RAFTER.FINALIZE, which itself runs at any level

@@ -3,8 +3,10 @@
 import logging
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import STAND_INS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
 from rafter_kv.data.commands.scan_walks import ScanWalks
@@ -43,6 +45,7 @@ from rafterd.config.schema import Config
 from rafterd.config.size_limits import compatible_request_bytes
 from rafterd.kv_service.router.kv_router import KvRouter
 from rafterd.kv_service.router.rerouter import Rerouter
+from rafterd.multiraft.admin import AdminMessage
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.client_budget import ClientBudget
@@ -56,6 +59,7 @@ from rafterd.serving.node_watch import NodeWatch
 from rafterd.serving.part_requests import PartRequests
 from rafterd.serving.quorum_guard import QuorumGuard
 from rafterd.serving.shard_queries import ShardLinks
+from rafterd.serving.stand_ins import StandIns
 from rafterd.serving.wait_sampler import WaitSampler
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
@@ -170,6 +174,7 @@ class ClientFront:
         self._budget = self._make_budget(router)
         self.waits = self._make_sampler(router)
         self.watch = self._make_watch(links, call_later)
+        self.stand_ins = self._make_stand_ins(links, call_later)
         self.client_ids, self._places = ClientIds(config.node.id, shard, shared.shards), places
 
     def use_table(self, table: SlotTable) -> None:
@@ -231,6 +236,15 @@ class ClientFront:
         ]
         counters = self._shared.counter_words(self._shard)
         return WaitSampler(self.clients, counters, self._now_seconds())
+
+    def _make_stand_ins(self, links: ShardLinks, call_later: Callable[..., Any]) -> StandIns:
+        own, expected = (self._config.node.id, self._shard), self.clients.statistics.expected_slots
+        return StandIns(own, expected, partial(self._post_notice, links), call_later)
+
+    def _post_notice(self, links: ShardLinks, node: int, shard: int, notice: AdminMessage) -> bool:
+        self._schedule()
+        level = self._registry.feature_level_of(node)
+        return (level is not None and level < STAND_INS_LEVEL) or notice.post(links, node, shard)
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(
@@ -340,6 +354,10 @@ class ClientFront:
     def next_client_id(self) -> int:
         """Return a client ID that is unique in the cluster."""
         return self.client_ids.take(self.clients.connections)
+
+    def notify_stand_in(self, node: int, shard: int, group: int) -> None:
+        """See `FrontEnd`."""
+        self.stand_ins.notify(node, shard, group)
 
     def cluster_view(self) -> ClusterView:
         """Return the nodes and groups that this shard knows now."""

@@ -161,7 +161,7 @@ class ShardServices:
         services = (
             self._status, self._leaders, self._load_exchange, self._memory, self._settings,
             self._sentinel, self.checker, self._sharding.survey, self.front.watch,
-            self.backups.requests, self._address_space,
+            self.backups.requests, self._address_space, self.front.stand_ins,
         )  # fmt: skip
         self.host.admin.add(*(service.handlers for service in services if service is not None))
         self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin

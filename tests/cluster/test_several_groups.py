@@ -105,6 +105,32 @@ def test_after_a_leader_change_scan_misses_nothing_and_keys_repeats_nothing(tmp_
                 assert old.keys("{a}*") + new.keys("{a}*") == [b"{a}"]
 
 
+@pytest.mark.parametrize("asked", [1, 2])
+def test_a_node_that_was_listed_before_the_election_scans_all_keys(
+    tmp_path: Path, asked: int
+) -> None:
+    """Two of four nodes elect nobody. Later the client asks only the primary that it was told."""
+    cluster = Cluster(tmp_path, 4, shards=1, groups=2, replication=4)
+    try:
+        for node in cluster[1], cluster[2]:
+            node.start()
+            wait_for(node.accepts_clients)
+        with connect(cluster[asked].client_port) as client:
+            slots = partial(client.execute_command, "CLUSTER", "SLOTS")
+            wait_for(lambda: {each[2][1] for each in slots()} == {cluster[1].client_port + 1})
+        cluster[3].start()
+        cluster[4].start()
+        for group in 1, 2:
+            cluster[group].wait_ready()
+            lead(cluster, group, cluster[group])
+        with connect(cluster[2].client_port) as client:
+            assert all(client.set(key, "v") for key in KEYS)
+        with connect(cluster[1].client_port + 1) as client:
+            assert {*client.scan_iter()} == {key.encode() for key in KEYS}
+    finally:
+        cluster.stop()
+
+
 @pytest.mark.long
 def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     two_nodes: Cluster,

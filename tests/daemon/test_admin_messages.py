@@ -26,6 +26,7 @@ from rafterd.serving.node_status import RelayedReport, StatusRequest
 from rafterd.serving.node_watch import Monitored
 from rafterd.serving.part_requests import PartAnswer, PartQuery
 from rafterd.serving.shard_queries import ShardAnswer, ShardQuery
+from rafterd.serving.stand_ins import StoodIn
 from rafterd.serving.status_report import StatusReport
 from rafterd.shard.address_space import SpareSpace
 from rafterd.shard.memory import MemoryExcess, MemoryFree, MemoryFull
@@ -99,6 +100,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
         PartQuery(number=9, group=1, query=["image", b"name", 0]),
         "94a9706172742d61736b73090193a5696d616765c4046e616d6500",
     ),
+    (StoodIn(group=3), "92a873746f6f642d696e03"),
     (PartAnswer(number=9, answer=[b"part", 4]), "93a9706172742d736179730992c4047061727404"),
 ]
 """Each message, and its bytes from before it was a struct. Add samples, but never change one."""

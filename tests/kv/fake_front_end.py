@@ -422,6 +422,11 @@ class FakeFrontEnd:
         part: Result = [str(kind).encode(), *others, group, node]
         asyncio.get_running_loop().call_soon(fill, slot, position, part)
 
+    def notify_stand_in(self, node: int, shard: int, group: int) -> None:
+        view = self.cluster_view()
+        if (node, shard) == (view.node, view.shard):
+            self.clients.statistics.expected_slots.note_stand_in(group, time.monotonic())
+
     def cluster_view(self) -> ClusterView:
         ranges = self.table.ranges
         ports = tuple(self.port for _ in range(SHARDS))

@@ -53,10 +53,18 @@ def _slot_count(groups: Iterable[GroupView]) -> int:
     return sum(group.slot_last - group.slot_first + 1 for group in groups)
 
 
+def _announced(connection: ClientConnection) -> Topology:
+    """Return the topology for a reply by which clients route, and notify its stand-ins."""
+    topology = Topology(connection.front_end.cluster_view())
+    for group, shard in topology.stand_ins().items():
+        connection.front_end.notify_stand_in(shard.node, shard.shard, group)
+    return topology
+
+
 @local(b"CLUSTER|SLOTS", 2, ("stale",), "3.0.0", "Returns the slots and their nodes.", tips=VARIES)
 def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.note_topology()
-    topology = Topology(connection.front_end.cluster_view())
+    topology = _announced(connection)
     reply: list[Result] = []
     for group in topology.view.groups:
         entry: list[Result] = [group.slot_first, group.slot_last]
@@ -72,7 +80,7 @@ def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 @local(b"CLUSTER|NODES", 2, ("stale",), "3.0.0", "Returns the nodes and their slots.", tips=VARIES)
 def _nodes(connection: ClientConnection, _command: list[bytes]) -> Result:
-    topology = Topology(connection.front_end.cluster_view())
+    topology = _announced(connection)
     text = b"".join(line + b"\n" for _, line in _lines(connection, topology))
     own_line = None if connection.answers_for_shard else _shared_port_line(topology)
     return Verbatim(text if own_line is None else text.replace(b" myself,", b" ") + own_line)
@@ -141,7 +149,7 @@ def _lines(
 @local(b"CLUSTER|SHARDS", 2, ("stale",), "7.0.0", "Returns the slots and their nodes.", tips=VARIES)
 def _shards(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.note_topology()
-    topology = Topology(connection.front_end.cluster_view())
+    topology = _announced(connection)
     followed = topology.replicas()
     members = {shard: [shard] for shard in topology.served if shard not in followed}
     for replica, primary in followed.items():

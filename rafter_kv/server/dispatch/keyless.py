@@ -113,7 +113,8 @@ def _former_groups(
     SCAN may repeat keys, so it adds them on suspicion. KEYS needs evidence.
     """
     table, host, now_seconds = front_end.table, source.client_host, monotonic()
-    former = {*table.groups} if table.epoch else possibly_former_groups(view)
+    listed = {*table.groups} & host.expected.stood_in_for(now_seconds) if host else set()
+    former = {*table.groups} if table.epoch else possibly_former_groups(view) | listed
     is_scan, tag_slot = spec.routing is Routing.CURSOR, _slot_of_listing(spec, command)
     if tag_slot is not None:
         group = table.group_by_slot[tag_slot]
@@ -126,7 +127,7 @@ def _former_groups(
         return former if is_scan or has_primary_per_group(view) else set()
     if not is_scan or host is None:
         return set()
-    return {group for group in former if host.expected.has_led(group, now_seconds)}
+    return listed | {group for group in former if host.expected.has_led(group, now_seconds)}
 
 
 def _slot_of_listing(spec: CommandSpec, command: list[bytes]) -> int | None:

@@ -508,6 +508,9 @@ class FrontEnd(Groups, Protocol):
     def password(self) -> Password | None:
         """The password of clients; None if they need none."""
 
+    def notify_stand_in(self, node: int, shard: int, group: int) -> None:
+        """Tell a shard that it was listed as the primary of a group that it may not lead."""
+
     def login_failed(self, connection: ClientConnection) -> None:
         """Log a wrong password."""
 

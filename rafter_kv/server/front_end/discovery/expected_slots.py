@@ -27,6 +27,7 @@ class ExpectedSlots:
         self._used: OrderedDict[tuple[str, int], tuple[int, Slots, float]] = OrderedDict()
         self._sent_long: OrderedDict[tuple[str, int], float] = OrderedDict()
         self._led_until: dict[int, float] = {}
+        self._stood_in_at: dict[int, float] = {}
 
     def note_leader(self, group: int, is_here: bool, now_seconds: float) -> None:
         """Record whether the shard leads a group from now on."""
@@ -38,6 +39,15 @@ class ExpectedSlots:
     def note_restart(self, group: int, now_seconds: float) -> None:
         """Record a group that the shard may have led before it started."""
         self._led_until.setdefault(group, now_seconds)
+
+    def note_stand_in(self, group: int, now_seconds: float) -> None:
+        """Record that the shard was listed as the primary of a group without a known leader."""
+        self._stood_in_at[group] = now_seconds
+
+    def stood_in_for(self, now_seconds: float) -> set[int]:
+        """Return the groups of `note_stand_in` within MEMORY_SECONDS."""
+        since_seconds = now_seconds - MEMORY_SECONDS
+        return {group for group, seconds in self._stood_in_at.items() if seconds > since_seconds}
 
     def has_led(self, group: int, now_seconds: float) -> bool:
         """Return whether the shard may have led a group within MEMORY_SECONDS."""

@@ -125,6 +125,11 @@ class Topology:
         holders = (self._holder(group, node) for node in group.replicas)
         return [first, *(shard for shard in holders if shard and not self.served[shard])]
 
+    def stand_ins(self) -> dict[int, ShardAddress]:
+        """Return the shards that stand for a group without leading it, by group."""
+        leaders = {each.group: each.leader for each in self.view.groups}
+        return {group: each for group, each in self._stands.items() if each.node != leaders[group]}
+
     def replicas(self) -> dict[ShardAddress, ShardAddress]:
         """Return the replicas, each with the shard that is reported as its primary."""
         followed: dict[ShardAddress, ShardAddress] = {}

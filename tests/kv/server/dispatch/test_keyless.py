@@ -210,3 +210,18 @@ def test_keys_is_complete_for_a_client_that_certainly_lacks_a_primary(
     front_end.leaders[2] = 3
     with redis.Redis(port=shard.port) as client:
         assert len(client.keys()) == GROUPS
+
+
+@pytest.mark.parametrize("asked", ["SLOTS", "SHARDS", "NODES", "INFO"])
+def test_scan_covers_a_group_that_the_shard_was_listed_for_during_an_election(
+    front_end: FakeFrontEnd, shard: FakeServer, asked: str
+) -> None:
+    front_end.leaders[4] = 0
+    with redis.Redis(port=shard.port) as client:
+        client.execute_command("CLUSTER", asked)
+    front_end.leaders[4] = 2
+    with redis.Redis(port=shard.port) as client:
+        assert client.scan()[1] == keys_of([2, 6] if asked == "INFO" else OWN)
+        assert len(client.keys()) == client.dbsize() == 2
+        assert client.flushall()
+    assert front_end.keyspaces[4].key_count == 1
