@@ -26,6 +26,8 @@ class Step(NamedTuple):
     name: str
     command: str
     inputs: Inputs = Inputs.CODE
+    modules: tuple[str, ...] = ()
+    """The modules and packages of tests/ and bench/ that it runs. They add to its inputs."""
     tests: tuple[str, ...] = ()
     """The folders of a pytest command, which has `{tests}` in place of them. Each of their test
     files has its own inputs and result."""
@@ -112,8 +114,9 @@ class Runner:
         keys = {
             name: key for name, key in self._tree.test_files.items() if name.startswith(step.tests)
         }
-        keys[WHOLE] = fingerprint(keys, self._tree.fingerprints[step.inputs])
-        return {name: fingerprint(key, step.command) for name, key in keys.items()}
+        keys[WHOLE] = fingerprint(keys)
+        common = self._tree.of_program(step.inputs, step.modules)
+        return {name: fingerprint(key, common, step.command) for name, key in keys.items()}
 
     def _records(self, step: Step) -> dict[str, Record]:
         """Return the results that are valid for the present files."""

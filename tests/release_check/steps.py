@@ -23,20 +23,35 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
     yield Step("test-library", "make test-library", build=BUILD)
     yield _tests("test-all", "test-all", "-n 3 -m 'not alone'", ("tests/",), BUILD)
     yield _tests("test-alone", "test-all", "-m alone", ("tests/cluster/",), BUILD)
-    yield _tests("test-lowest", "test-lowest", "-n 3 -m 'not long'", UNIT_TESTS, "")
+    lowest = _tests("test-lowest", "test-lowest", "-n 3 -m 'not long'", UNIT_TESTS, "")
+    yield lowest._replace(modules=("tests.lowest",))
     for module in MODULES:
         command = _make("mutants", shlex.join(mutant.name for mutant in module.MUTANTS))
         yield Step(f"mutants-{module.__name__.rpartition('_')[2]}", command, Inputs.CODE_AND_TESTS)
     no_redis = "" if find_tool("redis-server") else "current Redis is not installed: make servers"
     for kind in dict.fromkeys(sample.kind for sample in SAMPLES):
         command = _make("bench-costs", f'--kinds "{kind}"')
-        yield Step(f"costs-{kind.replace(' ', '-')}", command, build=BUILD, obstacle=no_redis)
-    yield Step("versions", _make("bench-versions", "--gain-min 0.95"), build=BUILD)
-    yield Step("soak", "make soak", build=BUILD, obstacle=_missing("strace"))
+        name = f"costs-{kind.replace(' ', '-')}"
+        yield Step(name, command, modules=("bench",), build=BUILD, obstacle=no_redis)
+    yield Step(
+        "versions",
+        _make("bench-versions", "--gain-min 0.95"),
+        modules=("bench", "tests.cluster.releases"),
+        build=BUILD,
+    )
+    yield Step(
+        "soak", "make soak", modules=("tests.soak",), build=BUILD, obstacle=_missing("strace")
+    )
     yield from _distributions(pythons)
     yield Step("image", "make image", obstacle=_missing("docker") or _no_docker_engine())
     obstacle = _missing("buildah", "micromamba") or ("it needs root" if os.geteuid() else "")
-    yield Step("test-containers", "make test-containers", build=BUILD, obstacle=obstacle)
+    yield Step(
+        "test-containers",
+        "make test-containers",
+        Inputs.CODE_AND_TESTS,
+        build=BUILD,
+        obstacle=obstacle,
+    )
 
 
 def _make(target: str, arguments: str) -> str:

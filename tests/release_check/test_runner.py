@@ -101,6 +101,32 @@ def test_a_test_file_depends_on_what_it_may_read(root, edited, affected):
     assert {name.rpartition("_")[2].removesuffix(".py") for name, _ in changed} == affected
 
 
+@pytest.mark.parametrize(
+    "use",
+    [
+        "from tests.kit.outer import x",
+        "from tests.kit import (\n    other,\n    outer as renamed,\n)",
+        "import tests.kit.outer",
+        "run('-m', 'tests.kit')",
+        "run('tests/kit/outer.py')",
+        "run(HERE / 'outer.py')",
+        "patch('tests.kit.outer.x')",
+    ],
+)
+def test_a_change_to_a_helper_repeats_only_its_users(root, use):
+    (root / "tests/kit").mkdir()
+    (root / "tests/kit/inner.py").touch()
+    (root / "tests/kit/outer.py").write_text("from tests.kit.inner import x")
+    (root / "tests/unit/test_user.py").write_text(use)
+    (root / "tests/unit/test_other.py").touch()
+    steps = step("user", modules=("tests.kit.outer",)), step("other")
+    check(root, *steps)
+    before = Tree(root).test_files
+    (root / "tests/kit/inner.py").write_text("x = 1")
+    assert [*dict(Tree(root).test_files.items() - before.items())] == ["tests/unit/test_user.py"]
+    assert check(root, *steps) == (True, "user")
+
+
 def suite(root, options, **bodies):
     """Return a step with a file for each body, which follows a test that passes."""
     for name, body in bodies.items():
