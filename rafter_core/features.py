@@ -8,7 +8,7 @@ from typing import Final
 
 FEATURE_LEVEL: Final = 7
 """The highest level that this version supports."""
-RELEASED_LEVEL: Final = 6
+RELEASED_LEVEL: Final = 7
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
 
 COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
