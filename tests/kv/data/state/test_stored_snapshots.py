@@ -28,3 +28,16 @@ def test_stored_documents_and_index_definitions_load_whole() -> None:
     index = tuple(b"ON JSON PREFIX 1 d: SCHEMA $.tag AS tag TAG".split())
     definitions = {"indexes": {b"i": index}, "aliases": {b"alias": (b"i",)}}
     assert machine.databases.first.definitions == definitions
+
+
+def test_stored_bloom_filters_and_loaded_scripts_load_whole() -> None:
+    machine, path = KeyValueMachine(), Path(__file__).with_name("snapshot-level-7-filters.xz")
+    machine.recover_from_snapshot([lzma.decompress(path.read_bytes())])
+    assert (machine.hash(), machine.key_count) == (7167280759551075826, 2)
+    reads = (
+        b"BF.EXISTS grown 0",
+        b"BF.EXISTS grown 29",
+        b"BF.EXISTS large a",
+        b"BF.EXISTS large b",
+    )
+    assert machine.lookup(([each.split() for each in reads], 0)) == [True, True, True, False]
