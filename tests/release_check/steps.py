@@ -30,7 +30,7 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
         yield Step(f"mutants-{module.__name__.rpartition('_')[2]}", command, Inputs.CODE_AND_TESTS)
     no_redis = "" if find_tool("redis-server") else "current Redis is not installed: make servers"
     for kind in dict.fromkeys(sample.kind for sample in SAMPLES):
-        command = _make("bench-costs", f'--kinds "{kind}"')
+        command = _make("bench-costs", f'--kinds "{kind}" --rows 5000')
         name = f"costs-{kind.replace(' ', '-')}"
         yield Step(name, command, modules=("bench",), build=BUILD, obstacle=no_redis)
     yield Step(
