@@ -131,6 +131,32 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys(
         cluster.stop()
 
 
+def test_a_node_that_was_listed_before_the_election_scans_all_keys_after_a_restart(
+    tmp_path: Path,
+) -> None:
+    """The groups that other nodes lead are still in their first term."""
+    cluster = Cluster(tmp_path, 3, shards=1, groups=3)
+    first, *others = cluster
+    try:
+        first.start()
+        wait_for(first.accepts_clients)
+        with connect(first.client_port) as client:
+            slots = client.execute_command("CLUSTER", "SLOTS")
+            assert {each[2][1] for each in slots} == {first.client_port + 1}
+            for node in others:
+                node.start()
+            for node in cluster:
+                node.wait_ready()
+            assert all(client.set(key, "v") for key in KEYS)
+        first.terminate()
+        first.start()
+        first.wait_ready()
+        with connect(first.client_port + 1) as client:
+            assert {*client.scan_iter()} == {key.encode() for key in KEYS}
+    finally:
+        cluster.stop()
+
+
 @pytest.mark.long
 def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     two_nodes: Cluster,

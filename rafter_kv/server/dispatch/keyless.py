@@ -114,6 +114,8 @@ def _former_groups(
     """
     table, host, now_seconds = front_end.table, source.client_host, monotonic()
     listed = {*table.groups} & host.expected.stood_in_for(now_seconds) if host else set()
+    if host is not None:  # a restarted shard may have stood in for a group in its first term
+        listed |= {group for group in table.groups if host.expected.has_led(group, now_seconds)}
     former = {*table.groups} if table.epoch else possibly_former_groups(view) | listed
     is_scan, tag_slot = spec.routing is Routing.CURSOR, _slot_of_listing(spec, command)
     if tag_slot is not None:
@@ -125,9 +127,7 @@ def _former_groups(
     if not is_primary:
         # If no shard leads two groups, a client that takes this one for a primary lacks another.
         return former if is_scan or has_primary_per_group(view) else set()
-    if not is_scan or host is None:
-        return set()
-    return listed | {group for group in former if host.expected.has_led(group, now_seconds)}
+    return listed if is_scan else set()
 
 
 def _slot_of_listing(spec: CommandSpec, command: list[bytes]) -> int | None:
