@@ -156,8 +156,7 @@ class ClientFront:
         self.request_resharding = map_requests.reshard
         self.request_leader = leader_moves.request
         self.request_part = part_requests.request
-        self._config = config
-        self._shard = shard
+        self._config, self._shard = config, shard
         self._shared = shared
         self._registry = registry
         self._router = rerouter
