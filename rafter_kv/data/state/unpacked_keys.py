@@ -44,14 +44,24 @@ class UnpackedKeys:
         removed: list[bytes] = []
         for _ in range(2):  # one more than was added: it may be larger than the others
             oldest = next(iter(keys))
-            value = table.get_object(oldest)
-            estimate = limit
-            if isinstance(value, Collection):
-                estimate = len(keys) * min(value.size_bytes, _SAVING_BYTES_MAX)
-            if oldest is key or _ONCE_SHARE * estimate <= limit:
+            if oldest is key:
+                break
+            estimate = self._estimate(table, oldest, limit)
+            # A tiny oldest one must not stand for many large ones.
+            if (
+                _ONCE_SHARE * estimate <= limit
+                and _ONCE_SHARE * self._estimate(table, key, 0) <= limit
+            ):
                 break
             self._advance(table, estimate <= limit, removed)
         return removed
+
+    def _estimate(self, table: KeyTable, key: bytes, default: int) -> int:
+        """Return what packing all would save, if they were like one of them."""
+        value = table.get_object(key)
+        if isinstance(value, Collection):
+            return len(self.keys) * min(value.size_bytes, _SAVING_BYTES_MAX)
+        return default
 
     def take_idle(self, table: KeyTable) -> list[bytes]:
         """Check a few keys, and remove those that were not used since their last check."""
