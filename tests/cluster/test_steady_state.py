@@ -15,7 +15,9 @@ import pytest
 
 from tests.cluster.kit import Node, running_cluster
 from tests.cluster.resident import MIB, resident_bytes
+from tests.cluster.workload import connect
 from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 ROUNDS = 160
 ROUNDS_AHEAD = 4
@@ -57,12 +59,15 @@ def tracking(_node: Node) -> Iterator[bytes]:
 
 
 def slow_readers(node: Node) -> Iterator[bytes]:
-    yield request(b"RPUSH", b"list", *[b"v" * 100] * 5000)
-    with contextlib.ExitStack() as stack:
+    """A reader comes once another is disconnected: each may hold 1 MiB until it has stalled."""
+    with contextlib.ExitStack() as stack, connect(node.client_port) as client:
+        client.config_set("maxmemory-clients", "4mb")
+        client.rpush("list", *[b"v" * 1000] * 500)
         for _ in range(ROUNDS):
+            wait_for(lambda: len(client.client_list()) < 24, "a slow reader is disconnected", 120)
             reader = stack.enter_context(RawClient(node.client_port))
             reader.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            reader.send(request(b"LRANGE", b"list", b"0", b"-1") * 12)
+            reader.send(request(b"LRANGE", b"list", b"0", b"-1") * 40)
             yield request(b"LLEN", b"list")
 
 

@@ -109,8 +109,8 @@ def test_the_bank_keeps_its_total_and_each_transfer_takes_effect_once(seed):
 @pytest.mark.parametrize(
     ("finding", "spoil"),
     [
-        ("total", lambda checks, writes, receipt: (checks[1:] or checks, writes, receipt)),
-        ("repeated", lambda checks, writes, _: (checks, writes, None)),
+        ("total", lambda checks, *rest: (checks[1:] or checks, *rest)),
+        ("repeated", lambda checks, writes, _, kept: (checks, writes, None, kept)),
     ],
 )
 def test_the_bank_notices_a_missing_condition_or_idempotency_key(monkeypatch, finding, spoil):
