@@ -113,7 +113,7 @@ test-all: export PYTEST_TIMEOUT := 600
 test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
 test-all: $(COMPLETE) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not alone')
-	$(if $(ARGS),,$(PYTEST) -m alone tests/cluster)
+	$(if $(ARGS),,$(PYTEST) -m alone tests/bench tests/cluster)
 
 # Fill pytest's cache of rewritten assertions once, not in every worker. The test run reports errors.
 $(REWRITTEN): $(DEV_TOOLS)

@@ -22,7 +22,7 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
     yield Step("lint", "make lint", Inputs.ALL, build=BUILD)
     yield Step("test-library", "make test-library", build=BUILD)
     yield _tests("test-all", "test-all", "-n 3 -m 'not alone'", ("tests/",), BUILD)
-    yield _tests("test-alone", "test-all", "-m alone", ("tests/cluster/",), BUILD)
+    yield _tests("test-alone", "test-all", "-m alone", ("tests/bench/", "tests/cluster/"), BUILD)
     lowest = _tests("test-lowest", "test-lowest", "-n 3 -m 'not long'", UNIT_TESTS, "")
     yield lowest._replace(modules=("tests.lowest",))
     for module in MODULES:
