@@ -1,6 +1,7 @@
 """Bloom filters in simulated clusters, under random faults."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -10,7 +11,8 @@ from tests.support.scale import scaled
 
 
 def with_scripts(plan: Plan) -> Plan:
-    return quick(with_transactions(plan))
+    plan = quick(with_transactions(plan))  # of whose operations few are plain commands
+    return replace(plan, operations=3 * plan.operations)
 
 
 @pytest.mark.parametrize("seed", range(1, 1 + scaled(1, 20)))
