@@ -79,7 +79,13 @@ class FakeService(KvService):
 class RouterBench:
     """The router of node 1, shard 0, and the world around it. Times are in seconds."""
 
-    def __init__(self, members: tuple[int, ...] = (1, 2, 3), *, has_service: bool = True) -> None:
+    def __init__(
+        self,
+        members: tuple[int, ...] = (1, 2, 3),
+        *,
+        has_service: bool = True,
+        batches_max: int = 2,
+    ) -> None:
         self.now_seconds = 100.0
         self.post = FakePost()
         self.post.up = {(2, 0), (3, 0), (4, 0)}
@@ -101,6 +107,7 @@ class RouterBench:
             request_timeout_seconds=TIMEOUT_SECONDS,
             now_seconds=lambda: self.now_seconds,
             scheduler=self.scheduler,
+            batches_outstanding_max=batches_max,
         )
         self.router.errors = REPLIES
         self.connection = FakeConnection()

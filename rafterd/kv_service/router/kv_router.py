@@ -366,9 +366,9 @@ class KvRouter(Router):
 
     def _form(self, route: Route, count_max: int) -> None:
         count, _ = route.queue.until_unit(count_max)
-        super()._form(
-            route, self._pace.fitting(route.queue.commands, min(count, BATCH_COMMANDS_MAX))
-        )
+        count = min(count, BATCH_COMMANDS_MAX)
+        paced_count = self._pace.fitting(route.queue.commands, count)
+        super()._form(route, paced_count)
         outbound, reads = route.outstanding[-1], self.follower_reads
         outbound.formed_seconds = now_seconds = self._now_seconds()
         outbound.share, outbound.batches_in_flight = self._pace.filled, len(route.outstanding)
@@ -377,7 +377,11 @@ class KvRouter(Router):
             grant_time(outbound, now_seconds)
         if outbound.batch.write_positions is None or route.main is None:
             return
-        may_overlap = route.queue.has_units or self._batches_outstanding_max > 1
+        # A batch that is cut short ends within a window, whose reads must not lose their limit.
+        if self._batches_outstanding_max > 1:
+            may_overlap = outbound.is_unit or paced_count == count
+        else:
+            may_overlap = route.queue.has_units and len(outbound.slots) >= count
         if reads is not None and self.feature_level >= FOLLOWER_READS_LEVEL:
             local = reads.choose(outbound, self.newest_ticket + 1)
             if local is not None:

@@ -95,6 +95,25 @@ def test_a_later_batch_does_not_overtake_a_read_that_may_be_deferred(bench):
     assert serve(bench) == ["GET large", "GET large", "DEL large"]
 
 
+@pytest.mark.parametrize(
+    ("batches_max", "write_bytes", "read_count"), [(1, 1, 300), (2, 1, 300), (1, 600_000, 32)]
+)
+def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes, read_count):
+    bench = RouterBench(batches_max=batches_max)
+    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL)
+    bench.lead(2, 1)
+    write, reads = "SET other " + "w" * write_bytes, Client(has_room=False).slot(read_count)
+    bench.submit(write, connection=Client())
+    for at in range(read_count):
+        bench.router.submit(GROUP, [b"HGETALL", b"large"], False, reads, at)
+    bench.submit(write, connection=Client())
+    bench.router.submit_together(GROUP, [[b"GET", b"small"]] * 2, False, Client().slot(2), 0)
+    first = bench.round()[0]
+    assert 10 < len(first.commands) < read_count
+    results = [within_limit(first.request, VALUES[b"large"], at) for at in range(1, 11)]
+    assert [type(each) for each in results] == [bytes] * 2 + [str] * 8
+
+
 def test_a_transaction_is_repeated_whole(bench):
     slot = Client().slot(2)
     bench.router.submit_together(GROUP, [[b"GET", b"small"], [b"GET", b"large"]], False, slot, 0)
