@@ -76,7 +76,9 @@ def count_connections(cluster: Cluster) -> int:
     """Return how many connections the peer ports have accepted, according to the kernel."""
     ports = {port for node in cluster for port in range(node.peer_port, node.http_port)}
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    return sum(row[3] == _ESTABLISHED and int(row[1][-4:], 16) in ports for row in rows)
+    # The kernel may repeat rows while other sockets open.
+    pairs = {(row[1], row[2]) for row in rows if row[3] == _ESTABLISHED}
+    return sum(int(local[-4:], 16) in ports for local, _ in pairs)
 
 
 def set_cpu_seconds(shards: int) -> float:
