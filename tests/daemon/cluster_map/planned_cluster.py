@@ -58,6 +58,8 @@ class PlannedCluster:
         self.machines = dict(enumerate(machines, 1))
         self.up = {*self.machines}
         self.slot_bytes = self.moves = 0
+        self.full_steps: list[int] = []
+        """The slot counts of those `moves` that were as large as a full cache allows."""
         self.is_cache = False
         """Whether the data grows or shrinks until the fullest node is at 95%."""
         self.seconds = self.busy_seconds = 0.0
@@ -118,7 +120,7 @@ class PlannedCluster:
     def step(self) -> bool:
         """Let a second pass, and return whether anything is moving."""
         self.seconds += 1
-        if self.is_cache and not (self._is_copying or self._migrating):
+        if self.is_cache and not (self._is_copying or self._migrating or self._is_preparing):
             self.slot_bytes = 1
             self.slot_bytes = int(0.95 / max(self.fills().values()))
         before = self.state
@@ -139,6 +141,12 @@ class PlannedCluster:
     @property
     def _is_copying(self) -> bool:
         return not all(each.is_settled for each in self.state.layout.placements.values())
+
+    @property
+    def _is_preparing(self) -> bool:
+        """Whether a migration is decided. What clients write from then on may exceed FILL_MAX."""
+        _, number, until_seconds = self._resharder._decision or (None, -1, 0.0)
+        return number == self.state.sharding.number and self.seconds <= until_seconds
 
     @property
     def zones(self) -> dict[int, str]:
@@ -173,13 +181,28 @@ class PlannedCluster:
         self.do(command)
         if isinstance(command, StartMigration) and self.state.sharding.migration:
             self._migrating = slot_counts(self.state.sharding.migration.unpack()[3]) - self._slots
+            count, least_bytes = (
+                self._migrating.total(),
+                min(x.limit_bytes for x in self.machines.values()),
+            )
+            if self.is_cache and abs(count - 0.04 * least_bytes / self.slot_bytes) <= 1:
+                self.full_steps.append(count)
         nodes = self._nodes(target)
         is_drain = source == target and bool({*before}.difference(serving_nodes(self.state), nodes))
         is_requested = is_drain or (source != target and self.state.sharding.goal is not None)
         self.moves += source != target or {*nodes} != {*before}
         may_evict = self.is_cache and source == target and not {*before} <= self.zones.keys()
+        # A replica of a cache whose nodes are all above FILL_MAX may go to one that gets as full.
+        if (
+            self.is_cache
+            and source == target
+            and min(was_full.get(x, 0) for x in before) > FILL_MAX
+        ):
+            usual_max = max(was_full[node] for node in before)
+        else:
+            usual_max = FILL_MAX
         for node, fill in () if may_evict else self.fills().items():
-            fill_max = 1 if is_requested or node in before else FILL_MAX
+            fill_max = 1 if is_requested or node in before else usual_max
             assert fill <= max(was_full[node], fill_max), (command, node)
         reachable = self.zone_count([*self.zones])
         assert self.zone_count(nodes) >= min(self.zone_count(before), reachable), command

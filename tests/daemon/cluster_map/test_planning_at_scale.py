@@ -94,7 +94,7 @@ def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(
         cluster.slot_bytes = int(random.uniform(0.5, 0.89) / max(cluster.fills().values()))
     cluster.is_cache = is_cache
     for _ in range(5):
-        cluster.moves = 0
+        cluster.moves, cluster.full_steps = 0, []
         disturb(cluster, random)
         for _ in range(random.randrange(30)):
             cluster.step()
@@ -103,7 +103,9 @@ def test_unequal_nodes_are_never_overfilled_and_moves_come_to_an_end(
             cluster.add(random_machine(random, random.choice(names)))
         cluster.settle()
         assert_nothing_is_left_to_do(cluster)
-        assert cluster.moves <= 5 * len(cluster.machines)
+        # A full cache migrates 4% of a node at a time, so the data sets the number of such steps.
+        assert cluster.moves - len(cluster.full_steps) <= 5 * len(cluster.machines)
+        assert sum(cluster.full_steps) <= SLOT_COUNT
         assert share_of_shards_at_work(cluster, 1) >= 0.75
 
 
