@@ -11,8 +11,12 @@ from tests.support.scale import scaled
 
 
 def with_scripts(plan: Plan) -> Plan:
-    plan = quick(with_transactions(plan))  # of whose operations few are plain commands
-    return replace(plan, operations=3 * plan.operations)
+    return quick(with_transactions(plan))
+
+
+def with_enough_filters(plan: Plan) -> Plan:
+    """Few operations of these plans are plain commands."""
+    return replace(with_filters(plan), operations=3 * plan.operations)
 
 
 @pytest.mark.parametrize("seed", range(1, 1 + scaled(1, 20)))
@@ -20,6 +24,6 @@ def with_scripts(plan: Plan) -> Plan:
     "change", [pytest.param(with_scripts, marks=pytest.mark.long), with_migrations]
 )
 def test_a_filter_has_exactly_the_added_items(seed: int, change: Callable[[Plan], Plan]) -> None:
-    result = Simulation(seed, change=lambda plan: with_filters(change(small(plan)))).run()
+    result = Simulation(seed, change=lambda plan: with_enough_filters(change(small(plan)))).run()
     assert not result.violation
     assert any(key.startswith("filter") for key in result.history.by_key())
