@@ -15,8 +15,8 @@ def with_scripts(plan: Plan) -> Plan:
 
 
 def with_enough_filters(plan: Plan) -> Plan:
-    """Few operations of these plans are plain commands."""
-    return replace(with_filters(plan), operations=3 * plan.operations)
+    """In a shorter run, faults can keep all clients disconnected throughout."""
+    return replace(with_filters(plan), fault_seconds=3 * plan.fault_seconds)
 
 
 @pytest.mark.parametrize("seed", range(1, 1 + scaled(1, 20)))
