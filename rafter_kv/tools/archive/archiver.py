@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from rafter_core.sessions.batch import is_chunked, unpack_commands, unpack_payload
-from rafter_kv.client.connection import Unavailable
+from rafter_core.sessions.batch import PayloadError, is_chunked, unpack_commands, unpack_payload
+from rafter_kv.client.connection import RafterError, Unavailable
 from rafter_kv.data.machine.steps import DECIDE, FINISH, FORGET, step_of
 from rafter_kv.tools.archive.archive_check import open_restore_point
 from rafter_kv.tools.archive.archive_file import (
@@ -128,6 +128,10 @@ class Archiver:
                 except SnapshotGone as gone:
                     self._pending, reason = {}, str(gone)
             raise Unavailable(reason)
+        except PayloadError as error:
+            raise RafterError(
+                f"rafter-cli {RAFTER_VERSION} cannot read the cluster's log: {error}"
+            ) from error
         finally:
             self._pending = {}
             self._source.leave_snapshots()

@@ -8,9 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
+import msgpack
 import pytest
 
-from rafter_kv.client.connection import ServerError, Unavailable
+from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.client.connection import RafterError, ServerError, Unavailable
 from rafter_kv.tools.archive import archive_lease
 from rafter_kv.tools.archive.archive_folder import NAME_FILE
 from rafter_kv.tools.archive.archive_lease import NotHolder
@@ -102,6 +104,20 @@ def test_failing_storage_is_noticed_without_writes_and_frees_the_lease(bench: Be
     assert (row[b"restorable_ms"], row[b"error"]) == (newest_ms, b"no answer")
     bench.archiver().step()
     assert not bench.cluster.archives.rows()[0][b"error"]
+
+
+def test_an_archiver_older_than_the_log_reports_that_and_frees_the_lease(bench: Bench) -> None:
+    archiver, level = bench.archiver(), FEATURE_LEVEL + 1
+    archiver.step()
+    files = {*bench.directory.iterdir()}
+    payload = msgpack.packb([bench.cluster.now_ms, [], 0, [], level])
+    bench.cluster.groups[1].entries.append((1, payload))
+    with pytest.raises(RafterError, match=f"needs feature level {level}: use a newer version"):
+        archiver.step()
+    (row,) = bench.cluster.archives.rows()
+    assert b"use a newer version" in row[b"error"]
+    assert {*bench.directory.iterdir()} == files
+    bench.lease().acquire()
 
 
 def test_an_emptied_folder_gets_a_new_full_copy(bench: Bench) -> None:
