@@ -42,26 +42,22 @@ class UnpackedKeys:
         keys.pop(key, None)
         keys[key] = None
         removed: list[bytes] = []
-        for _ in range(2):  # one more than was added: it may be larger than the others
+        added_bytes = _saving_bytes(table, key, 0)
+        count = passed_bytes = 0
+        # At least one more than was added, and as many tiny ones as it outweighs.
+        while count < 2 or passed_bytes < added_bytes:
             oldest = next(iter(keys))
             if oldest is key:
                 break
-            estimate = self._estimate(table, oldest, limit)
+            size_bytes = _saving_bytes(table, oldest, -1)
+            estimate = limit if size_bytes < 0 else len(keys) * size_bytes
             # A tiny oldest one must not stand for many large ones.
-            if (
-                _ONCE_SHARE * estimate <= limit
-                and _ONCE_SHARE * self._estimate(table, key, 0) <= limit
-            ):
+            if _ONCE_SHARE * max(estimate, len(keys) * added_bytes) <= limit:
                 break
             self._advance(table, estimate <= limit, removed)
+            count += 1
+            passed_bytes += max(size_bytes, TINY_BYTES)
         return removed
-
-    def _estimate(self, table: KeyTable, key: bytes, default: int) -> int:
-        """Return what packing all would save, if they were like one of them."""
-        value = table.get_object(key)
-        if isinstance(value, Collection):
-            return len(self.keys) * min(value.size_bytes, _SAVING_BYTES_MAX)
-        return default
 
     def take_idle(self, table: KeyTable) -> list[bytes]:
         """Check a few keys, and remove those that were not used since their last check."""
@@ -78,3 +74,9 @@ class UnpackedKeys:
             self.keys[key] = None
         else:
             removed.append(key)
+
+
+def _saving_bytes(table: KeyTable, key: bytes, default: int) -> int:
+    """Return about what packing a collection would save, or `default` for other keys."""
+    value = table.get_object(key)
+    return min(value.size_bytes, _SAVING_BYTES_MAX) if isinstance(value, Collection) else default

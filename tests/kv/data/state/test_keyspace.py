@@ -164,6 +164,20 @@ def test_collections_that_are_used_once_are_packed_soon_and_unpacked_when_they_a
     assert used_bytes > 0 == keyspace.used_bytes
 
 
+@pytest.mark.parametrize("tiny_count", [1, 10, 30, 100])
+def test_large_new_collections_are_packed_as_soon_behind_tiny_ones(tiny_count: int) -> None:
+    keyspace = KeySpace()
+    keyspace.live_bytes_max = 1 << 20
+    hashes(keyspace, tiny_count)
+    for number in range(20):
+        large = HashValue()
+        for field in range(500):
+            large.put(b"%d" % field, b"")
+        keyspace.changed(b"large%d" % number, large)
+        values = stored_values(keyspace).values()
+        assert sum(isinstance(each, HashValue) and len(each) > 1 for each in values) <= 3
+
+
 def test_collections_in_use_are_not_driven_out_by_those_that_are_used_once() -> None:
     keyspace = KeySpace()
     keyspace.live_bytes_max = 256 << 10
@@ -193,6 +207,7 @@ def test_collections_in_use_are_packed_beyond_their_bound() -> None:
 
 def test_collections_that_are_used_no_more_are_packed_in_the_end() -> None:
     keyspace = KeySpace()
+    keyspace.live_bytes_max = 1 << 30  # so that only idleness packs them
     hashes(keyspace, 100)
     large = HashValue()
     for number in range(1000):
