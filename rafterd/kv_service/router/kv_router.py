@@ -365,8 +365,8 @@ class KvRouter(Router):
         return 0 if would_overtake(route) else count
 
     def _form(self, route: Route, count_max: int) -> None:
-        count, _ = route.queue.until_unit(count_max)
-        count = min(count, BATCH_COMMANDS_MAX)
+        ready_count, _ = route.queue.until_unit(count_max)
+        count = min(ready_count, BATCH_COMMANDS_MAX)
         paced_count = self._pace.fitting(route.queue.commands, count)
         super()._form(route, paced_count)
         outbound, reads = route.outstanding[-1], self.follower_reads
@@ -381,7 +381,7 @@ class KvRouter(Router):
         if self._batches_outstanding_max > 1:
             may_overlap = outbound.is_unit or paced_count == count
         else:
-            may_overlap = route.queue.has_units and len(outbound.slots) >= count
+            may_overlap = route.queue.has_units and len(outbound.slots) >= ready_count
         if reads is not None and self.feature_level >= FOLLOWER_READS_LEVEL:
             local = reads.choose(outbound, self.newest_ticket + 1)
             if local is not None:

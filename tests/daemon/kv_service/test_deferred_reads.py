@@ -16,6 +16,7 @@ from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.deferred_reads import within_limit
+from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.requests import decode_request, encode_request
 from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, RouterBench
 
@@ -111,6 +112,20 @@ def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes
     first = bench.round()[0]
     assert 10 < len(first.commands) < read_count
     results = [within_limit(first.request, VALUES[b"large"], at) for at in range(1, 11)]
+    assert [type(each) for each in results] == [bytes] * 2 + [str] * 8
+
+
+def test_reads_stay_limited_if_their_batch_has_the_most_commands():
+    bench = RouterBench(batches_max=1)
+    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL)
+    bench.lead(2, 1)
+    bench.submit(*["GET small"] * (BATCH_COMMANDS_MAX - 10), connection=Client())
+    bench.submit(*["GET large"] * 20, connection=Client(has_room=False))
+    bench.router.submit_together(GROUP, [[b"GET", b"small"]] * 2, False, Client().slot(2), 0)
+    first = bench.round()[0]
+    assert len(first.commands) == BATCH_COMMANDS_MAX
+    last = range(BATCH_COMMANDS_MAX - 10, BATCH_COMMANDS_MAX)
+    results = [within_limit(first.request, VALUES[b"large"], at) for at in last]
     assert [type(each) for each in results] == [bytes] * 2 + [str] * 8
 
 
