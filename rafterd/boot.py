@@ -55,3 +55,5 @@ class ShardBoot:
     tls: NodeTls
     mailboxes: Mailboxes | None = None
     """Shared by all shards. Without them, connections stay at the shard that accepted them."""
+    is_restart: bool = False
+    """Whether the shard or its node has run before on this data directory."""

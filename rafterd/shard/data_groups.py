@@ -57,6 +57,7 @@ class DataGroups:
     images: BackupImages
     on_mark: Callable[[int, bytes], None]
     scripts: ScriptEnvironment
+    is_restart: bool
 
     def __post_init__(self) -> None:
         self._events: KeyEvents | None = None
@@ -73,7 +74,7 @@ class DataGroups:
         with contextlib.suppress(Unservable):
             opened = self.host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
             self._connect(group, opened.machine)
-            if opened.replica.node.last_index:
+            if self.is_restart:
                 statistics = self.scripts.front_end.clients.statistics
                 statistics.expected_slots.note_restart(group, monotonic())
 

@@ -356,6 +356,7 @@ class ShardServices:
             images=self.backups.images,
             on_mark=self.checker.mark,
             scripts=self.front.coordinator.environment,
+            is_restart=self._boot.is_restart,
         )
 
     def _make_settings(self, environment: Environment) -> ShardSettings:

@@ -140,6 +140,7 @@ def _serve(
     try:
         config = with_initial_groups(config, directory)
         identity = _load_identity(config, directory)
+        is_restart = identity.shards > 0
         ports = listening_ports(config)
         check_ports_are_free(ports)
         clear_unix_socket(config.client.unixsocket)
@@ -168,6 +169,7 @@ def _serve(
         shared=shared,
         notifier=notifier,
         tls=tls,
+        is_restart=is_restart,
         watchdog_seconds=watchdog_seconds(os.environ, os.getpid()),
         on_serving=on_serving,
         reload_log_level=lambda: _reload(config, reload, shared),

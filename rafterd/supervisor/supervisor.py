@@ -74,12 +74,14 @@ class Supervisor:
         shared: SharedState,
         notifier: Notifier,
         tls: NodeTls,
+        is_restart: bool,
         watchdog_seconds: float | None = None,
         on_serving: Callable[[], None] = lambda: None,
         reload_log_level: Callable[[], str | None] = lambda: None,
     ) -> None:
         self._config = config
         self._identity = identity
+        self._is_restart = is_restart
         self._run_shard = run_shard
         self._shared = shared
         self._reporter = StateReporter(
@@ -205,6 +207,7 @@ class Supervisor:
             links,
             self._tls,
             self._mailboxes,
+            is_restart=self._is_restart or process.restarts > 0,
         )
 
         def close_in_child() -> None:

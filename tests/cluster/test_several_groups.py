@@ -131,8 +131,9 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys(
         cluster.stop()
 
 
+@pytest.mark.parametrize("is_log_empty", [False, True])
 def test_a_node_that_was_listed_before_the_election_scans_all_keys_after_a_restart(
-    tmp_path: Path,
+    tmp_path: Path, is_log_empty: bool
 ) -> None:
     """The groups that other nodes lead are still in their first term."""
     cluster = Cluster(tmp_path, 3, shards=1, groups=3)
@@ -143,14 +144,19 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys_after_a_resta
         with connect(first.client_port) as client:
             slots = client.execute_command("CLUSTER", "SLOTS")
             assert {each[2][1] for each in slots} == {first.client_port + 1}
-            for node in others:
-                node.start()
-            for node in cluster:
-                node.wait_ready()
+        if is_log_empty:
+            first.terminate()
+            first.start()
+        for node in others:
+            node.start()
+        for node in cluster:
+            node.wait_ready()
+        with connect(first.client_port) as client:
             assert all(client.set(key, "v") for key in KEYS)
-        first.terminate()
-        first.start()
-        first.wait_ready()
+        if not is_log_empty:
+            first.terminate()
+            first.start()
+            first.wait_ready()
         with connect(first.client_port + 1) as client:
             assert {*client.scan_iter()} == {key.encode() for key in KEYS}
     finally:
