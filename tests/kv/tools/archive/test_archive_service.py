@@ -115,7 +115,7 @@ def test_an_archiver_older_than_the_log_reports_that_and_frees_the_lease(bench: 
     with pytest.raises(RafterError, match=f"needs feature level {level}: use a newer version"):
         archiver.step()
     (row,) = bench.cluster.archives.rows()
-    assert b"use a newer version" in row[b"error"]
+    assert "use a newer version" in str(row[b"error"])
     assert {*bench.directory.iterdir()} == files
     bench.lease().acquire()
 
