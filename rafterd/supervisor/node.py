@@ -175,17 +175,7 @@ def _serve(
         reload_log_level=lambda: _reload(config, reload, shared),
     )
     supervisor.serve_http(http_listener, make_http_handler(config, shared, supervisor))
-    logger.info(
-        LogEvent(
-            "node starts",
-            version=__version__,
-            code=describe(),
-            cluster=config.cluster.name,
-            shards=config.node.shards,
-            groups=config.cluster.groups,
-            data_dir=config.node.data_dir,
-        )
-    )
+    _log_start(config)
     watch = BootstrapWatch(config, shared, tls)
     status = _run(supervisor, watch, lambda: probation.poll(shared))
     if probation.has_stood_down:
@@ -198,6 +188,20 @@ def _serve(
     except StorageError as error:
         return _refuse(error)
     return None
+
+
+def _log_start(config: Config) -> None:
+    logger.info(
+        LogEvent(
+            "node starts",
+            version=__version__,
+            code=describe(),
+            cluster=config.cluster.name,
+            shards=config.node.shards,
+            groups=config.cluster.groups,
+            data_dir=config.node.data_dir,
+        )
+    )
 
 
 def _run(supervisor: Supervisor, watch: BootstrapWatch, must_end: Callable[[], bool]) -> int:
