@@ -244,6 +244,14 @@ class Multiplies(GrowthRule):
         return None if self._has_matches(command) else 1
 
 
+class PicksEntries(GrowthRule):
+    """A command that returns at most one entry of a stream for each argument from `first` on."""
+
+    def __init__(self, first: int) -> None:
+        super().__init__()
+        self.first = first
+
+
 class Repeats(GrowthRule):
     """A read that may return the same member as many `times` as its arguments tell."""
 

@@ -26,7 +26,7 @@ from rafter_kv.data.commands.stream_ids import (
     parse_interval,
     parse_start,
 )
-from rafter_kv.data.growth_rules import GrowthRule
+from rafter_kv.data.growth_rules import GrowthRule, PicksEntries
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
 from rafter_kv.data.values.id_table import ID_MAX, IdTable
@@ -398,7 +398,7 @@ def _is_recent(pending: Pending, idle_ms: int, now_ms: int) -> bool:
 
 
 @command(b"XCLAIM", -6, WRITE_FAST, "5.0.0", "Transfers pending entries to a consumer.", _PER_ID,
-         tips=VARIES, traits=Trait.DROPPABLE_REPLY,
+         tips=VARIES, traits=Trait.DROPPABLE_REPLY, growth=PicksEntries(5),
          shift_times=shift_options(6, b"TIME"))  # fmt: skip
 @incremental
 def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:

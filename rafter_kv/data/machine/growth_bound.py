@@ -17,6 +17,7 @@ from rafter_kv.data.growth_rules import (
     UNLIMITED,
     Bound,
     Multiplies,
+    PicksEntries,
     converted_bytes_max,
 )
 from rafter_kv.data.machine.effects import EFFECTS
@@ -25,7 +26,7 @@ from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import Databases, count_names, split_database
 from rafter_kv.data.state.string_limit import STRING_BYTES_MAX
 from rafter_kv.data.values.collection import Value
-from rafter_kv.data.values.stream import Stream
+from rafter_kv.data.values.stream import ENTRY_BYTES, Stream
 from rafter_kv.results import Arguments, CommandError
 
 _RULES: Final = {
@@ -148,6 +149,9 @@ class GrowthBound(Bound):
         self._reads += repeats * len(keys) if is_value else len(keys)
         for key in keys:
             key_bytes = self.source_bytes(key) if self._reads > _FEW_READS else self._size(key)
+            if isinstance(spec.growth, PicksEntries) and key_bytes < UNLIMITED:
+                count = len(command) - spec.growth.first
+                key_bytes = min(key_bytes, count * self._entry_bytes_max(key))
             size_bytes += (
                 min(key_bytes, STRING_BYTES_MAX) if is_value else converted_bytes_max(key_bytes)
             )
@@ -171,6 +175,14 @@ class GrowthBound(Bound):
     def source_bytes(self, key: bytes) -> int:
         self.has_sources = True
         return UNLIMITED if self._follows_script else self._size(key)
+
+    def _entry_bytes_max(self, key: bytes) -> int:
+        size_bytes = 0
+        for keyspace in self._databases.used():
+            value = keyspace.table.get_object(key)
+            if isinstance(value, Stream):
+                size_bytes = max(size_bytes, value.entries.chunk_bytes_max)
+        return ENTRY_BYTES + size_bytes + self._added.get(key, 0)
 
     def _size(self, key: bytes) -> int:
         size_bytes = 0

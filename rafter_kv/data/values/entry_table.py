@@ -24,6 +24,7 @@ class EntryTable:
         "_bases",
         "_count",
         "_generation",
+        "chunk_bytes_max",
         "chunks",
         "last_id",
         "memory_bytes",
@@ -36,6 +37,8 @@ class EntryTable:
         self.last_id = 0
         """The highest ID, 0 if there is none."""
         self.size_bytes = self.memory_bytes = 0
+        self.chunk_bytes_max = 0
+        """No chunk, and so no entry, has a higher nominal size. It differs between replicas."""
         self._bases: list[int] = []
         self._count = 0
         # Higher than the generation of the original table and of each shared chunk.
@@ -189,6 +192,7 @@ class EntryTable:
         other.chunks, other._bases = self.chunks.copy(), self._bases.copy()
         other._count, other.last_id = self._count, self.last_id
         other.size_bytes, other.memory_bytes = self.size_bytes, self.memory_bytes
+        other.chunk_bytes_max = self.chunk_bytes_max
         return other
 
     def begin_chunk(self, entry_id: int, fields: list[bytes]) -> EntryChunk:
@@ -265,6 +269,7 @@ class EntryTable:
     def _count_in(self, chunk: EntryChunk) -> None:
         self._count += len(chunk)
         self.size_bytes += chunk.size_bytes
+        self.chunk_bytes_max = max(self.chunk_bytes_max, chunk.size_bytes)
         self.memory_bytes += chunk.memory_bytes
 
     def _count_out(self, chunk: EntryChunk) -> None:

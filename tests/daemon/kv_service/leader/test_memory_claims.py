@@ -230,6 +230,24 @@ def test_a_transaction_whose_replies_do_not_fit_is_refused(read: str, form: str)
     bench.check_follower()
 
 
+@pytest.mark.parametrize("is_earlier", [False, True], ids=["same batch", "earlier batch"])
+@pytest.mark.parametrize("key", ["stream", "other"])
+def test_claims_of_a_large_entry_are_refused_if_their_replies_do_not_fit(
+    key: str, is_earlier: bool
+) -> None:
+    bench = Limited()
+    setup: list[Command] = [
+        [b"XADD", key.encode(), b"1000", b"f", bytes(200_000)],
+        f"RENAME {key} stream",
+        "XGROUP|CREATE CREATE stream group 0",
+    ]
+    if is_earlier:
+        bench.results(*setup)
+        setup = []
+    claims = ["XCLAIM stream group reader 0 1000 FORCE"] * 30
+    assert "OOM" in bench.results([TOGETHER], *setup, *claims)[-1]
+
+
 def test_a_pipeline_loses_only_the_logged_replies_that_do_not_fit() -> None:
     small = ["RAFTER.TRANSACTION 2", "INCR n", "GET string"]
     results = Limited().results(*["GETEX string"] * 30, *small, "INCR n")

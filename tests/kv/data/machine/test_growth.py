@@ -72,3 +72,15 @@ def test_no_write_adds_much_more_than_its_declaration_says(kind: str) -> None:
         own_bytes = 4096 + MEMBER_BYTES_MAX * len(command) + sum(map(len, command))
         assert overlay.grown_bytes <= own_bytes + estimate.total_bytes + bound.total_bytes, template
         overlay.close()
+
+
+def test_the_bound_of_a_claim_does_not_grow_with_its_stream() -> None:
+    state, bounds = State(), []
+    state.run([b"XGROUP|CREATE", b"CREATE", b"k", b"group", b"0", b"MKSTREAM"])
+    for _ in range(2):
+        for _ in range(1000):
+            state.run([b"XADD", b"k", b"*", b"field", b"value"])
+        bound = GrowthBound(state.machine.databases)
+        bound.add(b"XCLAIM k group reader 0 1-1".split())
+        bounds.append(bound.reply_bytes)
+    assert bounds[0] == bounds[1]
