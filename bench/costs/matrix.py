@@ -82,7 +82,11 @@ class Server:
         for begin in range(0, len(keys), step):
             page = keys[begin : begin + step]
             self.run([[b"RESTORE", b"key:%d" % key, b"0", self._dump] for key in page])
-        wait_for(self._is_idle, "the server has freed the old data")
+        self.wait_idle()
+
+    def wait_idle(self) -> None:
+        """Wait for the end of background work, such as freeing or defragmenting."""
+        wait_for(self._is_idle, "the server is idle")
 
     def _is_idle(self) -> bool:
         before = cpu_time(self._pids)
@@ -170,6 +174,8 @@ class Matrix:
 
     def _measure(self, cell: Cell, values: Placeholders, repetitions: int) -> Cell:
         servers = self._servers_of(cell.sample.kind)
+        if repetitions > 1:  # background work may have caused the figure that is to be confirmed
+            servers[0].wait_idle()
 
         def spend(count: int) -> list[float]:
             calls = [values.next(cell.is_scattered) for _ in range(count)]

@@ -98,6 +98,9 @@ class PacedServer(Server):
     def fill(self, kind: str, size: int, key_count: int) -> None:
         pass
 
+    def wait_idle(self) -> None:
+        pass
+
     def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
         self.disturbed -= 1
         return len(calls) * (1e-2 if self.disturbed >= 0 else 1e-4)
@@ -113,3 +116,15 @@ def test_a_cell_fails_if_it_stays_slow_and_touches_few_members(
 ) -> None:
     matrix = Matrix(PacedServer(disturbed), PacedServer(0), 0.006, 1000)
     assert next(matrix.cells([Sample("hash", work, "HLEN {k}")], size)).is_too_slow is fails
+
+
+class BusyServer(PacedServer):
+    """It is disturbed by background work, until that is awaited."""
+
+    def wait_idle(self) -> None:
+        self.disturbed = 0
+
+
+def test_background_work_does_not_confirm_a_slow_cell() -> None:
+    matrix = Matrix(BusyServer(999), PacedServer(0), 0.006, 1000)
+    assert not next(matrix.cells([Sample("hash", Work.FEW, "HLEN {k}")], 400)).is_too_slow
