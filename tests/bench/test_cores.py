@@ -18,7 +18,7 @@ import os, select, time
 poller, real, began, cpu = select.epoll(), sum(os.times()[:2]), time.monotonic(), time.thread_time()
 poller.poll(0)
 while time.thread_time() < cpu + 0.8:
-    sum(range(10_000))
+    sum(range(200_000))
     poller.poll(0)
 print(sum(os.times()[:2]) - real, time.monotonic() - began)
 """
@@ -26,6 +26,7 @@ print(sum(os.times()[:2]) - real, time.monotonic() - began)
 
 @pytest.mark.skipif(not shutil.which("cc"), reason="a C compiler is not installed")
 def test_an_emulated_core_is_saturated_by_a_part_of_a_real_one(tmp_path: Path) -> None:
+    """The turns are long, since the clocks also count the CPU time of each sleep."""
     environment = os.environ | emulation(tmp_path, 8)
     output = subprocess.check_output([sys.executable, "-S", "-c", BUSY_LOOP], env=environment)
     real_cpu_seconds, seconds = map(float, output.split())
