@@ -16,15 +16,19 @@ PROJECT = Path(__file__).parents[1] / "pyproject.toml"
 OF_TESTS = {
     "hypothesis",
     "jsonpath-rfc9535",
+    "pydantic",
     "pytest",
     "pytest-timeout",
     "pytest-xdist",
+    "pytz",
     "pyyaml",
     "redis",
     "trustme",
 }
 SAMPLE = {
     "tests/core/test_serializer.py": "hypothesis msgpack mypy-extensions",
+    "tests/daemon/objects/test_exactness.py": "pytz",
+    "tests/daemon/objects/test_models.py": "pydantic",
     "tests/daemon/offline_tools/test_certificates.py": "cryptography",
     "tests/daemon/supervisor/test_metrics.py": "prometheus-client",
     "tests/daemon/test_admin_messages.py": "msgspec",
