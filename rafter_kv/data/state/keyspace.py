@@ -275,7 +275,7 @@ class KeySpace(StoredKeys):
             value.is_used = True
             if value.needs_rest and key not in self._unpacked.keys:
                 value.is_used = False
-                self._use(key)
+                self._use(key, is_new=False)
         if self.field_deadlines is not None and 0 < value.first_deadline_ms() <= now_ms:
             self.seen_expiry_ms = now_ms
             return None if value.is_expired(now_ms) else value

@@ -192,11 +192,11 @@ class StoredKeys(ObservedKeys):
         """Whether a new small collection is stored in the form that it would get when idle."""
         return self.may_pack_densely and self.on_miss is None
 
-    def _use(self, key: bytes) -> None:
+    def _use(self, key: bytes, is_new: bool = True) -> None:
         """Record that a collection is unpacked, and pack others if there are too many."""
         if self.on_miss is not None and self.table.used_bytes < _UNPACKED_OVERLAY_BYTES:
             return
-        for other in self._unpacked.add(key, self.table, self.live_bytes_max):
+        for other in self._unpacked.add(key, self.table, self.live_bytes_max, is_new):
             self._pack(other)
 
     def rest(self) -> bool:

@@ -36,16 +36,20 @@ class UnpackedKeys:
         self._uses = (self._uses + 1) % _USES_PER_UNPACKING
         return is_cheap and self._uses != 0
 
-    def add(self, key: bytes, table: KeyTable, bytes_max: int) -> list[bytes]:
-        """Add a key, and remove others if they exceed both `bytes_max` and their share."""
+    def add(self, key: bytes, table: KeyTable, bytes_max: int, is_new: bool) -> list[bytes]:
+        """Add a key, and remove others if they exceed both `bytes_max` and their share.
+
+        A value that `is_new` in this form displaces as many tiny ones as it outweighs. One that
+        was only looked up took no more memory, and must stay cheap.
+        """
         keys, limit = self.keys, max(bytes_max, table.used_bytes // _SHARE)
         keys.pop(key, None)
         keys[key] = None
         removed: list[bytes] = []
         added_bytes = _saving_bytes(table, key, 0)
         count = passed_bytes = 0
-        # At least one more than was added, and as many tiny ones as it outweighs.
-        while count < 2 or passed_bytes < added_bytes:
+        # At least one more than was added: it may be larger than the others.
+        while count < 2 or (is_new and passed_bytes < added_bytes):
             oldest = next(iter(keys))
             if oldest is key:
                 break

@@ -178,6 +178,22 @@ def test_large_new_collections_are_packed_as_soon_behind_tiny_ones(tiny_count: i
         assert sum(isinstance(each, HashValue) and len(each) > 1 for each in values) <= 3
 
 
+def test_looking_up_a_long_idle_list_does_not_pack_a_backlog_of_tiny_collections() -> None:
+    keyspace = KeySpace()
+    keyspace.live_bytes_max = 32 << 20
+    long = ListValue()
+    for _ in range(2000):
+        long.push(b"x" * 100, False)
+    keyspace.changed(b"long", long)
+    while keyspace.rest():
+        pass
+    hashes(keyspace, 1000)
+    before = packed_count(keyspace)
+    assert before < 100
+    assert keyspace.look_at(b"long", 0) is long
+    assert packed_count(keyspace) - before < 10
+
+
 def test_collections_in_use_are_not_driven_out_by_those_that_are_used_once() -> None:
     keyspace = KeySpace()
     keyspace.live_bytes_max = 256 << 10
