@@ -144,10 +144,11 @@ def _serve(
         ports = listening_ports(config)
         check_ports_are_free(ports)
         clear_unix_socket(config.client.unixsocket)
-        identity = reshard(config, directory, identity, notifier)
         tls = NodeTls(config)
         complete_config = _complete(config)
         files = read_files(complete_config)
+        # After the checks, so that the start that follows a refused one is not a restart.
+        identity = reshard(config, directory, identity, notifier)
         begin_run(directory.files, directory.path)
         http_listener = open_listener(ports[-1])
     except OtherIdentityError as error:

@@ -131,6 +131,32 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys(
         cluster.stop()
 
 
+def test_a_new_node_scans_only_its_own_keys_although_its_first_start_was_refused(
+    tmp_path: Path,
+) -> None:
+    cluster = Cluster(tmp_path, 3, shards=1, groups=2)
+    try:
+        late, *others = cluster
+        late.start({"RAFTERD_CLIENT__REQUIREPASS_FILE": str(tmp_path / "missing")})
+        wait_for(lambda: not late.is_running)
+        assert "requirepass_file" in late.log_tail()
+        for node in others:
+            node.start()
+        for node in others:
+            node.wait_ready()
+        late.start()
+        late.wait_ready()
+        lead(cluster, 1, late)
+        with connect(late.client_port) as client:
+            assert all(client.set(key, "v") for key in KEYS)
+        groups = group_by_slot(2)
+        own = {key for key in map(str.encode, KEYS) if groups[slot_of(key)] == 1}
+        with connect(late.client_port + 1) as client:
+            assert {*client.scan_iter()} == own
+    finally:
+        cluster.stop()
+
+
 @pytest.mark.parametrize("is_log_empty", [False, True])
 def test_a_node_that_was_listed_before_the_election_scans_all_keys_after_a_restart(
     tmp_path: Path, is_log_empty: bool
