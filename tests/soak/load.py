@@ -21,6 +21,10 @@ TRANSFER = """redis.call('DECR', 'account:' .. ARGV[1])
 redis.call('INCR', 'account:' .. ARGV[2])"""
 """Its keys are undeclared, and in several groups."""
 DOCUMENTS = 2000
+PAGES = 64
+PAGE_BYTES = 160 * 1024
+"""Large enough that every group compacts its log several times in a quarter of the test. Disk use
+is a sawtooth, so the peaks of two quarters are comparable only if each contains whole cycles."""
 
 
 def preparing(client, sessions):
@@ -54,6 +58,10 @@ def audit(client):
 def visit(client):
     client.get("session:0")
     client.connection_pool.disconnect()
+
+
+def cache_page(client):
+    client.set(f"page:{random.randrange(PAGES)}", random.randbytes(PAGE_BYTES))
 
 
 def write_sessions(client, numbers):
@@ -100,8 +108,8 @@ def run(ports, sessions, end_seconds):
         assert has_succeeded, f"{request.__name__} always fails"
 
     mirror = FeedMirror([(HOST, port) for port in ports], 1, think_seconds=0.5)
-    requests = read, write, limit, transfer, transfer, search, audit, visit
-    rates = 50, 25, 20, 5, 5, 5, 1, 20
+    requests = read, write, limit, transfer, transfer, search, audit, visit, cache_page
+    rates = 50, 25, 20, 5, 5, 5, 1, 20, 4
     with ThreadPoolExecutor(len(requests) + 1) as pool:
         clients = [pool.submit(repeat, *each) for each in zip(requests, rates, itertools.count())]
         clients.append(pool.submit(asyncio.run, mirror.run()))
