@@ -273,9 +273,9 @@ class KeySpace(StoredKeys):
                 self._use(key)
         else:
             value.is_used = True
-            if value.needs_rest and key not in self._unpacked.keys:
+            if value.needs_rest and not self._unpacked.has(key):
                 value.is_used = False
-                self._use(key, is_new=False)
+                self._use(key, is_reused=True)
         if self.field_deadlines is not None and 0 < value.first_deadline_ms() <= now_ms:
             self.seen_expiry_ms = now_ms
             return None if value.is_expired(now_ms) else value

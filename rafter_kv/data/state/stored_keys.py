@@ -162,7 +162,7 @@ class StoredKeys(ObservedKeys):
             self.report(COLLECTION, key)
         if isinstance(value, PackedCollection):
             return
-        self._unpacked.keys.pop(key, None)
+        self._unpacked.discard(key)
         value.is_dropped = True
         if value.counted_bytes > _SMALL_BYTES and not is_moved:
             self._dropped_bytes += value.counted_bytes
@@ -192,11 +192,11 @@ class StoredKeys(ObservedKeys):
         """Whether a new small collection is stored in the form that it would get when idle."""
         return self.may_pack_densely and self.on_miss is None
 
-    def _use(self, key: bytes, is_new: bool = True) -> None:
+    def _use(self, key: bytes, is_reused: bool = False) -> None:
         """Record that a collection is unpacked, and pack others if there are too many."""
         if self.on_miss is not None and self.table.used_bytes < _UNPACKED_OVERLAY_BYTES:
             return
-        for other in self._unpacked.add(key, self.table, self.live_bytes_max, is_new):
+        for other in self._unpacked.add(key, self.table, self.live_bytes_max, is_reused):
             self._pack(other)
 
     def rest(self) -> bool:
@@ -206,7 +206,7 @@ class StoredKeys(ObservedKeys):
         """
         for key in self._unpacked.take_idle(self.table):
             self._pack(key)
-        return bool(self._unpacked.keys)
+        return bool(self._unpacked.keys or self._unpacked.reused)
 
     def _pack(self, key: bytes) -> None:
         value = self.table.get_object(key)
@@ -281,7 +281,8 @@ class StoredKeys(ObservedKeys):
     def clear(self) -> None:
         """Remove all keys and definitions in constant time: see `lazy_free`."""
         self.note_all(FLUSHED)
-        parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]
+        unpacked = self._unpacked
+        parts = [*self._retire(), RemovedKeys(unpacked.keys), RemovedKeys(unpacked.reused)]
         self.table, self._unpacked = self.table.emptied(), UnpackedKeys()
         self.definitions, self.field_deadlines = {}, None
         self.set_moving(self.moving)

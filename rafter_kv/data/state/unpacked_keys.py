@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafter_kv.data.state.table.key_table import KeyTable
 from rafter_kv.data.values.collection import Collection
@@ -20,36 +20,57 @@ _IDLE_CHECKS: Final = 16
 _SAVING_BYTES_MAX: Final = 128 << 10
 """About the most that packing or compacting saves, however large a collection is."""
 
+_Queue: TypeAlias = OrderedDict[bytes, None]
+"""Keys, the oldest first."""
+
 
 class UnpackedKeys:
-    """The keys of unpacked collections. Methods return keys for the caller to pack."""
+    """The keys of unpacked collections. Methods return keys for the caller to pack.
 
-    __slots__ = ("_uses", "keys")
+    Collections that are too large to pack have their own queue once they are used again. They may
+    grow tenfold or not at all, so tiny ones must neither shield them nor be packed for them.
+    """
+
+    __slots__ = ("_uses", "keys", "reused")
 
     def __init__(self) -> None:
-        self.keys: OrderedDict[bytes, None] = OrderedDict()
-        """The oldest first."""
+        self.keys: _Queue = OrderedDict()
+        """Those that are new or were packed."""
+        self.reused: _Queue = OrderedDict()
+        """Those that were compacted."""
         self._uses = 0
+
+    def has(self, key: bytes) -> bool:
+        """Return whether a key is in either queue."""
+        return key in self.keys or key in self.reused
+
+    def discard(self, key: bytes) -> None:
+        """Remove a key, if it is there."""
+        self.keys.pop(key, None)
+        if self.reused:
+            self.reused.pop(key, None)
 
     def stays_packed(self, is_cheap: bool) -> bool:
         """Count a use of a packed collection, and return whether to leave it packed."""
         self._uses = (self._uses + 1) % _USES_PER_UNPACKING
         return is_cheap and self._uses != 0
 
-    def add(self, key: bytes, table: KeyTable, bytes_max: int, is_new: bool) -> list[bytes]:
-        """Add a key, and remove others if they exceed both `bytes_max` and their share.
+    def add(self, key: bytes, table: KeyTable, bytes_max: int, is_reused: bool) -> list[bytes]:
+        """Add a key, and remove others of its queue if they exceed `bytes_max` and their share.
 
-        A value that `is_new` in this form displaces as many tiny ones as it outweighs. One that
-        was only looked up took no more memory, and must stay cheap.
+        A queue may use half of that limit, and what the other one leaves of the rest.
         """
-        keys, limit = self.keys, max(bytes_max, table.used_bytes // _SHARE)
-        keys.pop(key, None)
+        keys, others = (self.reused, self.keys) if is_reused else (self.keys, self.reused)
+        limit = max(bytes_max, table.used_bytes // _SHARE)
+        self.discard(key)
+        if others:
+            limit -= min(limit // 2, len(others) * _saving_bytes(table, next(iter(others)), 0))
         keys[key] = None
         removed: list[bytes] = []
         added_bytes = _saving_bytes(table, key, 0)
         count = passed_bytes = 0
-        # At least one more than was added: it may be larger than the others.
-        while count < 2 or (is_new and passed_bytes < added_bytes):
+        # At least one more than was added, and as many tiny ones as it outweighs.
+        while count < 2 or passed_bytes < added_bytes:
             oldest = next(iter(keys))
             if oldest is key:
                 break
@@ -58,7 +79,7 @@ class UnpackedKeys:
             # A tiny oldest one must not stand for many large ones.
             if _ONCE_SHARE * max(estimate, len(keys) * added_bytes) <= limit:
                 break
-            self._advance(table, estimate <= limit, removed)
+            _advance(keys, table, estimate <= limit, removed)
             count += 1
             passed_bytes += max(size_bytes, TINY_BYTES)
         return removed
@@ -66,18 +87,20 @@ class UnpackedKeys:
     def take_idle(self, table: KeyTable) -> list[bytes]:
         """Check a few keys, and remove those that were not used since their last check."""
         removed: list[bytes] = []
-        for _ in range(min(len(self.keys), _IDLE_CHECKS)):
-            self._advance(table, True, removed)
+        for keys in (self.keys, self.reused):
+            for _ in range(min(len(keys), _IDLE_CHECKS)):
+                _advance(keys, table, True, removed)
         return removed
 
-    def _advance(self, table: KeyTable, has_space: bool, removed: list[bytes]) -> None:
-        key = self.keys.popitem(last=False)[0]
-        value = table.get_object(key)
-        if has_space and isinstance(value, Collection) and value.is_used:
-            value.is_used = False
-            self.keys[key] = None
-        else:
-            removed.append(key)
+
+def _advance(keys: _Queue, table: KeyTable, has_space: bool, removed: list[bytes]) -> None:
+    key = keys.popitem(last=False)[0]
+    value = table.get_object(key)
+    if has_space and isinstance(value, Collection) and value.is_used:
+        value.is_used = False
+        keys[key] = None
+    else:
+        removed.append(key)
 
 
 def _saving_bytes(table: KeyTable, key: bytes, default: int) -> int:

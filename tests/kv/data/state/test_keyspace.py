@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.commands.hashes import hset
+from rafter_kv.data.commands.sorted_sets import zadd
 from rafter_kv.data.state.key_walk import scan_keys
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import collection_digest
@@ -192,6 +193,28 @@ def test_looking_up_a_long_idle_list_does_not_pack_a_backlog_of_tiny_collections
     assert before < 100
     assert keyspace.look_at(b"long", 0) is long
     assert packed_count(keyspace) - before < 10
+
+
+@pytest.mark.parametrize("is_write", [False, True])
+def test_idle_sorted_sets_that_are_used_again_stay_bounded_behind_tiny_collections(is_write):
+    def scores(shift):
+        return [word for n in range(500) for word in (b"%d" % (n + shift), b"m%d" % n)]
+
+    keyspace = KeySpace()
+    keys = [b"z%d" % number for number in range(300)]
+    for key in keys:
+        zadd(keyspace, [b"ZADD", key, *scores(0)], 0)
+    while keyspace.rest():
+        pass
+    hashes(keyspace, 1000)
+    for key in keys:
+        if is_write:
+            zadd(keyspace, [b"ZADD", key, *scores(1)], 0)
+        else:
+            value = keyspace.read(key, 0)
+            assert [value.score(b"m%d" % n) for n in range(500)] == [*range(500)]
+    values = stored_values(keyspace)
+    assert sum(values[key].memory_bytes for key in keys) < 4 << 20
 
 
 def test_collections_in_use_are_not_driven_out_by_those_that_are_used_once() -> None:
