@@ -6,6 +6,7 @@ Everything that must survive a change of leader is in the map: the goal and the 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -45,6 +46,9 @@ GROUPS_AHEAD: Final = 16
 """How many groups are created at a time. They elect their leaders during earlier migrations."""
 DECISION_SECONDS: Final = 30.0
 """An automatic decision is dropped if its target is not ready within this time."""
+RECOVERY_SECONDS: Final = 10.0
+"""A lack of space this soon after a migration ends no goal, since its source may still be freeing
+the moved keys, and a cache may still be evicting."""
 
 
 @dataclass(eq=False, repr=False)
@@ -68,6 +72,7 @@ class Resharder:
     def __post_init__(self) -> None:
         self._report = MigrationProgress(0)
         self._waiting = ""
+        self._migrated_seconds = -math.inf
         # An automatic move whose target is being prepared, its number, and its deadline.
         self._decision: tuple[Move, int, float] | None = None
         self._new_groups: tuple[object, NewGroups] | None = None
@@ -86,12 +91,17 @@ class Resharder:
             return None
         self._pace_writes(state)
         if sharding.migration is not None:
+            self._migrated_seconds = self.now_seconds()
             return None if apply_command(state, self._report) is state else self._report
         if sharding.goal is not None:
             try:
                 return self._toward(state, sharding.goal)
             except NoSpaceError as error:
-                return EndGoal(str(error)[:TEXT_LENGTH_MAX])
+                text = str(error)[:TEXT_LENGTH_MAX]
+                if self.now_seconds() >= self._migrated_seconds + RECOVERY_SECONDS:
+                    return EndGoal(text)
+                self._waiting = text
+                return None
         if sharding.mode is Mode.AUTO:
             return self._automatic(state)
         return SetAutomatic() if sharding.mode is Mode.FOUNDED and self.is_automatic else None

@@ -105,6 +105,26 @@ def test_a_lack_of_room_ends_the_goal_and_refuses_the_dry_run() -> None:
     assert (sharding.is_running, sharding.error, sharding.created) == (False, "full", [])
 
 
+@pytest.mark.parametrize("is_lasting", [False, True])
+def test_a_lack_of_room_after_a_migration_ends_the_goal_only_if_it_lasts(is_lasting) -> None:
+    bench = Bench(founded())
+
+    def next_even(table, count, *_):
+        if len(table.groups) > 1 and (is_lasting or bench.seconds < 5):
+            raise NoSpaceError("full")
+        return next(even_moves(table, count))
+
+    bench.advisor.next_even = next_even
+    state = bench.run(SpreadSlots(4))
+    assert state.sharding.is_running
+    assert bench.resharder.describe(state)[b"waiting"] == b"full"
+    bench.seconds = 60 if is_lasting else 5
+    state = bench.run()
+    assert not state.sharding.is_running
+    assert state.sharding.error == ("full" if is_lasting else "")
+    assert is_even(table_of(state), 4) != is_lasting
+
+
 def test_progress_is_shown_without_log_entries_and_a_late_report_undoes_nothing() -> None:
     state = migrating()
     resharder = Bench(state).resharder
