@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
-from contextlib import closing
+import tomllib
+from contextlib import ExitStack, closing, suppress
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -16,6 +18,7 @@ from rafter_core.features import DRILLS_LEVEL
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.archive.retention import dated_name
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
+from rafter_kv.tools.cli import temporary_node
 from tests.cluster.backups import cli, fill
 from tests.cluster.kit import running_cluster
 from tests.cluster.workload import connect
@@ -104,6 +107,27 @@ def test_an_old_backup_fails_the_drill_and_the_cluster_knows_until_one_passes(
         wait_for(lambda: node.metric("rafter_last_drill_timestamp_seconds"), "it is recorded")
         assert b"last drill that passed: " in cli(cluster, "health").stdout
         assert not node.metric("rafter_drill_failed")
+
+
+def test_other_programs_cannot_take_the_ports_of_the_node_while_it_starts(monkeypatch) -> None:
+    started = temporary_node._started
+
+    def started_beside_connections(directory):
+        settings = tomllib.loads((directory / "rafterd.toml").read_text())
+        for section in "client", "peer", "http":
+            host, port = settings[section]["listen"].split(":")
+            for number in int(port), int(port) + 1:
+                with suppress(OSError):
+                    others.enter_context(socket.socket()).bind((host, number))
+        return started(directory)
+
+    monkeypatch.setattr(temporary_node, "_started", started_beside_connections)
+    with (
+        ExitStack() as others,
+        temporary_node.temporary_node() as client_of,
+        client_of(0) as client,
+    ):
+        assert client.call("DBSIZE") == 0
 
 
 def test_a_folder_of_backups_is_verified_restored_and_drilled_part_by_part(tmp_path: Path) -> None:

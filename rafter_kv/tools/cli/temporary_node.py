@@ -56,11 +56,7 @@ def temporary_node() -> Iterator[Callable[[int], Client]]:
     It listens on loopback, has a random password, and takes keys and values of any size. Raises
     RafterError and OSError.
     """
-    password, ports = secrets.token_hex(16), _free_ports()
-    text = _CONFIGURATION.format(
-        host=_HOST, ports=ports, password=password, name=secrets.token_hex(16),
-        key_bytes=KEY_BYTES_MAX, value_bytes=BYTES_MAX, timeout=_TIMEOUT_SECONDS,
-    )  # fmt: skip
+    password = secrets.token_hex(16)
 
     def connect(database: int) -> Client:
         return Client(
@@ -70,7 +66,12 @@ def temporary_node() -> Iterator[Callable[[int], Client]]:
             database=database,
         )
 
-    with tempfile.TemporaryDirectory(prefix="rafter-drill-") as name:
+    with ExitStack() as reserved, tempfile.TemporaryDirectory(prefix="rafter-drill-") as name:
+        ports = _reserve_ports(reserved)
+        text = _CONFIGURATION.format(
+            host=_HOST, ports=ports, password=password, name=secrets.token_hex(16),
+            key_bytes=KEY_BYTES_MAX, value_bytes=BYTES_MAX, timeout=_TIMEOUT_SECONDS,
+        )  # fmt: skip
         directory = Path(name)
         (directory / "rafterd.toml").touch(0o600)
         (directory / "rafterd.toml").write_text(text)
@@ -111,13 +112,21 @@ def _check_level(client: Client) -> None:
         raise Unavailable("the temporary node is not ready")
 
 
-def _free_ports() -> list[int]:
-    """Return three unused ports. The one after each is unused too."""
+def _reserve_ports(stack: ExitStack) -> list[int]:
+    """Reserve three ports, and the one after each, until `stack` closes."""
     ports: list[int] = []
-    with ExitStack() as stack:
-        while len(ports) < 3:
-            port = stack.enter_context(socket.create_server((_HOST, 0))).getsockname()[1]
-            with suppress(OSError, OverflowError):
-                stack.enter_context(socket.create_server((_HOST, port + 1)))
-                ports.append(port)
+    while len(ports) < 3:
+        port = _reserve(stack, 0)
+        with suppress(OSError, OverflowError):
+            _reserve(stack, port + 1)
+            ports.append(port)
     return ports
+
+
+def _reserve(stack: ExitStack, port: int) -> int:
+    """Bind a port without listening: a server may use it, but the kernel assigns it to nobody."""
+    holder = stack.enter_context(socket.socket())
+    holder.bind((_HOST, port))
+    # Only now, or it could share a port that another process has reserved.
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    return int(holder.getsockname()[1])
