@@ -130,6 +130,18 @@ def test_other_programs_cannot_take_the_ports_of_the_node_while_it_starts(monkey
         assert client.call("DBSIZE") == 0
 
 
+def test_the_node_starts_where_socket_options_count_only_before_bind(monkeypatch) -> None:
+    set_option = socket.socket.setsockopt
+
+    def set_option_like_gvisor(self, level, option, value):
+        if (level, option) != (socket.SOL_SOCKET, socket.SO_REUSEADDR) or not self.getsockname()[1]:
+            set_option(self, level, option, value)
+
+    monkeypatch.setattr(socket.socket, "setsockopt", set_option_like_gvisor)
+    with temporary_node.temporary_node() as client_of, client_of(0) as client:
+        assert client.call("DBSIZE") == 0
+
+
 def test_a_folder_of_backups_is_verified_restored_and_drilled_part_by_part(tmp_path: Path) -> None:
     folder = tmp_path / "backups"
     folder.mkdir()

@@ -125,8 +125,10 @@ def _reserve_ports(stack: ExitStack) -> list[int]:
 
 def _reserve(stack: ExitStack, port: int) -> int:
     """Bind a port without listening: a server may use it, but the kernel assigns it to nobody."""
+    if port:
+        with socket.socket() as probe:  # fails if another process has reserved the port
+            probe.bind((_HOST, port))
     holder = stack.enter_context(socket.socket())
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # gVisor ignores it after bind
     holder.bind((_HOST, port))
-    # Only now, or it could share a port that another process has reserved.
-    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     return int(holder.getsockname()[1])
