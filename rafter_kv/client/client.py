@@ -50,7 +50,8 @@ if TYPE_CHECKING:
 
 _Replies = TypeVar("_Replies")
 
-TIMEOUT_SECONDS_DEFAULT: Final = 5.0
+TIMEOUT_SECONDS_DEFAULT: Final = 10.0
+"""Longer than a server's own timeout of 4 to 8 s, whose error can say that nothing was executed."""
 REPLY_BYTES_MAX_DEFAULT: Final = 1 << 30
 """Redis's largest value is 512 MiB; a reply may carry a few of them."""
 

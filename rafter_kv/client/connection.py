@@ -79,11 +79,31 @@ class Endpoint(NamedTuple):
 
 
 def parse_endpoints(text: str) -> list[Endpoint]:
-    """Read a comma-separated list of endpoints; raise EndpointError, naming the faulty one."""
+    """Read a comma-separated list of endpoints; raise EndpointError, naming the faulty one.
+
+    A port in the place of a host is a fault only if no other endpoint can serve.
+    """
     endpoints = [_parse_endpoint(item.strip()) for item in text.split(",") if item.strip()]
     if not endpoints:
         raise EndpointError("no endpoint given: expected host:port[,host:port…]")
+    faults = ports_as_hosts(endpoints)
+    if len(faults) == len(endpoints):
+        raise EndpointError(faults[0])
     return endpoints
+
+
+def ports_as_hosts(endpoints: Sequence[Endpoint]) -> list[str]:
+    """Return a message for each host that is a port. The resolver reads 7379 as 0.0.28.211."""
+    return [
+        f"{host!r} is a port, not a host: write host:port, such as 127.0.0.1:{host}"
+        for host, _ in endpoints
+        if _is_port(host)
+    ]
+
+
+def _is_port(text: str) -> bool:
+    # isdecimal alone would let other scripts' digits through.
+    return text.isascii() and text.isdecimal() and 0 < int(text) < 65536
 
 
 def _parse_endpoint(item: str) -> Endpoint:
@@ -99,8 +119,7 @@ def _parse_endpoint(item: str) -> Endpoint:
         port_text = port_text if colon else str(PORT_DEFAULT)
     if not host:
         raise EndpointError(f"endpoint {item!r}: the host is missing")
-    # isdecimal alone would let other scripts' digits through.
-    if not (port_text.isascii() and port_text.isdecimal() and 0 < int(port_text) < 65536):
+    if not _is_port(port_text):
         raise EndpointError(f"endpoint {item!r}: the port must be a number from 1 to 65535")
     return Endpoint(host, int(port_text))
 

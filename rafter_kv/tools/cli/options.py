@@ -14,11 +14,18 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from rafter_kv.client.client import Client
-from rafter_kv.client.connection import DEFAULT_USER, Endpoint, EndpointError, reason_of
+from rafter_kv.client.client import TIMEOUT_SECONDS_DEFAULT, Client
+from rafter_kv.client.connection import (
+    DEFAULT_USER,
+    Endpoint,
+    EndpointError,
+    ports_as_hosts,
+    reason_of,
+)
 from rafter_kv.client.url import Servers, parse_servers
 from rafter_kv.terminal.inputs import PASSWORD_FILE_BYTES_MAX, FileName, hide_argument, password_in
 from rafter_kv.terminal.output import Output
+from rafter_kv.terminal.printing import complain
 
 if TYPE_CHECKING:
     import ssl
@@ -129,9 +136,12 @@ def _unusable(options: str, files: list[str], error: OSError | ValueError) -> cl
 
 def _servers(text: str) -> Servers:
     try:
-        return parse_servers(text)
+        servers = parse_servers(text)
     except EndpointError as error:
         raise click.BadParameter(str(error)) from error
+    for fault in ports_as_hosts(servers.endpoints):
+        complain(f"warning: {fault}")
+    return servers
 
 
 def _seconds(text: str | float) -> float:
@@ -202,7 +212,12 @@ def common_options(top: bool) -> Callable[[Any], Any]:
             default=ENDPOINTS_DEFAULT,
             callback=_keep_servers,
         ),
-        option("--timeout timeout_seconds", "Total timeout per request.", type=SECONDS, default=5),
+        option(
+            "--timeout timeout_seconds",
+            "Total timeout per request.",
+            type=SECONDS,
+            default=int(TIMEOUT_SECONDS_DEFAULT),
+        ),
         option("--tls", "Use TLS. Implied by --cacert, --cert and --key.", is_flag=True),
         option("--cacert tls_cacert", "Trust this CA (PEM) instead of the system's.", type=file),
         option("--cert tls_cert", "Client certificate for mutual TLS (PEM).", type=file),

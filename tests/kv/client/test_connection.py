@@ -34,6 +34,7 @@ from tests.transport.tls_support import Authority
         ("10.0.0.1:1, 10.0.0.2:65535,", [Endpoint("10.0.0.1", 1), Endpoint("10.0.0.2", 65535)]),
         ("[::1]:7000", [Endpoint("::1", 7000)]),
         ("[fe80::1]", [Endpoint("fe80::1", 7379)]),
+        ("0:7000,2130706433", [Endpoint("0", 7000), Endpoint("2130706433", 7379)]),  # loopback
     ],
 )
 def test_endpoints_are_read_from_a_list(text: str, expected: list[Endpoint]) -> None:
@@ -85,6 +86,10 @@ def test_a_user_other_than_the_default_is_named_to_any_server() -> None:
         ("[::1", "expected"),
         ("[::1]7379", "expected"),
         ("good:1,bad:y", "'bad:y'"),
+        ("7379", "'7379' is a port, not a host: write host:port, such as 127.0.0.1:7379"),
+        ("7479,7579", "'7479' is a port"),
+        ("7379:7379", "'7379' is a port"),
+        ("[7379]", "'7379' is a port"),
     ],
 )
 def test_a_faulty_endpoint_is_named(text: str, named: str) -> None:

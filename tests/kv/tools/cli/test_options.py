@@ -10,8 +10,10 @@ from click.testing import CliRunner
 
 from rafter_kv.client.connection import Endpoint, Unavailable, parse_endpoints
 from rafter_kv.tools.cli.options import ENDPOINTS_DEFAULT, Settings, common_options
+from rafterd.config.schema import Config
 from tests.kv.resp_server import RespServer
 from tests.kv.tls_kit import server_tls
+from tests.kv.tools.cli.kit import run
 from tests.transport.tls_support import Authority
 
 
@@ -55,12 +57,33 @@ def ask(settings: Settings, server: RespServer) -> bytes | None:
 def test_without_options_there_are_defaults_and_no_tls() -> None:
     settings = settings_of("go", RAFTERCLI_CACERT="")
     assert settings.endpoints == parse_endpoints(ENDPOINTS_DEFAULT)
-    assert settings.timeout_seconds == 5.0
+    assert settings.timeout_seconds == 10.0
     assert not settings.tls
     assert not settings.tls_cacert
     with RespServer() as server:
         server.values[b"k"] = b"plain"
         assert ask(settings, server) == b"plain"
+
+
+def test_the_default_timeout_outlasts_that_of_a_server() -> None:
+    """Otherwise a command that the server would refuse "may have been executed"."""
+    assert settings_of("go").timeout_seconds > 2 * Config().client.request_timeout_seconds
+
+
+@pytest.mark.parametrize("text", ["7379", "redis://7379", "7379,7479"])
+def test_a_port_is_not_taken_for_a_host(text: str) -> None:
+    with pytest.raises(click.UsageError, match="'7379' is a port, not a host"):
+        settings_of("--endpoints", text, "go")
+    with pytest.raises(click.UsageError, match="'7379' is a port, not a host"):
+        settings_of("go", RAFTERCLI_ENDPOINTS=text)
+
+
+def test_a_port_among_usable_endpoints_is_only_a_warning() -> None:
+    with RespServer() as server:
+        server.values[b"k"] = b"v"
+        result = run(f"{server.endpoint},7479", "get", "k")
+    assert (result.returncode, result.stdout.strip()) == (0, b"v")
+    assert b"warning: '7479' is a port, not a host" in result.stderr
 
 
 @pytest.mark.parametrize(
