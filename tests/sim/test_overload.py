@@ -107,7 +107,7 @@ def test_a_pool_is_refused_on_arrival_so_it_needs_few_connections(work):
         pool = Application(cluster, "pool", 1.0)
         pool.offer(work, 5 * CAPACITY, 5)
         before = Counter(pool.finish())
-        let_pass(cluster, 2)
+        let_pass(cluster, 1)
         ask(cluster, 1, "DEL done")
         opened = pool.opened
         pool.offer(work, 1.5 * CAPACITY, 2)

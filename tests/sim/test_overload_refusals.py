@@ -50,6 +50,28 @@ def as_pool(cluster, talk):
     return task.result()
 
 
+@pytest.mark.quick
+def test_one_stall_gets_no_client_without_a_timeout_refused_later():
+    with scripted(nodes=1) as cluster:
+        web, workers = Application(cluster, "proxy", 0.5), Application(cluster, "proxy")
+        disk = cluster.nodes[1].disk
+        usual, disk.sync_seconds = disk.sync_seconds, (1.5, 1.5)
+        web.offer([INCR], 10, 0.8)
+        disk.sync_seconds = usual
+        assert web.finish() == {GAVE_UP: 8}
+        let_pass(cluster, 3.5)
+        workers.repeat(WORK, 3, clients=60)
+        assert [*workers.finish()] == ["ok"]
+
+
+def test_a_long_burst_is_refused_in_time_although_no_client_times_out_any_more():
+    with scripted(nodes=1) as cluster:
+        pool = Application(cluster, "pool", 1.0)
+        pool.offer(WORK, 2 / COST, 7)
+        assert {*pool.offer(WORK, 2 / COST, 9)} == {"ok", "BUSY"}
+        pool.finish()
+
+
 def test_a_client_that_sends_twice_and_closes_is_served_while_refusals_wait():
     async def talk(connection):
         connection.send([INCR])

@@ -55,24 +55,23 @@ class ClientWait:
         if self._is_in_vain or not _may_time_out(connection):
             return self._is_in_vain and connection.blocked is None
         patience = connection.front_end.clients.patience
-        application = self._application_of(connection)
+        application, now_seconds = self._application_of(connection), self._now_seconds()
         if self._closed_after_seconds >= 0:
             self._is_in_vain = patience.has_given_up(
-                application, self._closed_after_seconds, answer_seconds
+                application, self._closed_after_seconds, now_seconds
             )
         else:
-            now_seconds = self._now_seconds()
             asked_seconds = min(self._asked_seconds, now_seconds)
             if now_seconds < asked_seconds + CLOSE_SECONDS and connection.unanswered_commands:
                 return False  # it may yet close, and then it would see no error
             self._is_in_vain = patience.will_give_up(
-                application, self._opened_seconds, asked_seconds, answer_seconds
+                application, self._opened_seconds, answer_seconds - asked_seconds, now_seconds
             )
             watch = flow.open_watch if self._is_in_vain and flow.is_paused else None
             if watch is not None and watch.has_closed():  # which a paused socket does not report
                 self._closed_after_seconds = now_seconds - asked_seconds
                 self._is_in_vain = patience.has_given_up(
-                    application, self._closed_after_seconds, answer_seconds
+                    application, self._closed_after_seconds, now_seconds
                 )
         return self._is_in_vain
 
