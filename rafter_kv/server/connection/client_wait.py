@@ -7,7 +7,7 @@ from typing import final
 
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.patience import CLOSE_SECONDS, application_of
+from rafter_kv.server.front_end.patience import CLOSE_SECONDS, TIMEOUT_SECONDS_MIN, application_of
 from rafter_kv.version import CLIENT_NAME
 
 
@@ -17,7 +17,7 @@ class ClientWait:
 
     __slots__ = (
         "_application", "_asked_seconds", "_closed_after_seconds", "_is_in_vain", "_now_seconds",
-        "_opened_seconds",
+        "_opened_seconds", "abandoned_seconds",
     )  # fmt: skip
 
     def __init__(self, now_seconds: Callable[[], float]) -> None:
@@ -26,6 +26,8 @@ class ClientWait:
         self._closed_after_seconds = -1.0  # while the client has not closed
         self._is_in_vain = False
         self._application = 0  # found when needed, since each request may change it
+        self.abandoned_seconds = float("inf")
+        """If the client has given up waiting for a reply, when that wait began."""
 
     def note_input(self, now_seconds: float) -> None:
         """Begin a wait. A time in the future stands for the present."""
@@ -35,7 +37,9 @@ class ClientWait:
         """Begin to wait for the next replies of a pipeline."""
         self._asked_seconds = self._now_seconds()
 
-    def note_close(self, connection: ClientConnection) -> None:
+    def note_close(
+        self, connection: ClientConnection, flow: FlowControl, gets_replies: bool
+    ) -> None:
         """Record that the client has closed, or shut down its sending side."""
         if self._closed_after_seconds >= 0:
             return
@@ -47,6 +51,11 @@ class ClientWait:
             connection.front_end.clients.patience.note_close(
                 self._application_of(connection), self._closed_after_seconds, now_seconds
             )
+            # A paused socket reports a close late, even one that came with the request.
+            read_seconds = flow.event_loop().time() - flow.resumed_seconds
+            has_waited = min(self._closed_after_seconds, read_seconds) >= TIMEOUT_SECONDS_MIN
+            if has_waited and gets_replies and not flow.is_paused:
+                self.abandoned_seconds = self._asked_seconds
 
     def is_in_vain(
         self, connection: ClientConnection, flow: FlowControl, answer_seconds: float

@@ -17,7 +17,7 @@ Their methods take the connection, since a reference to it would be a cycle.
 
 `RespConnection` itself opens, logs in and closes. A connection that drains is closed only when its
 replies are written. If a client closes it, the commands that it had sent are still executed, unless
-it never logged in, or it has timed out at a saturated server.
+it never logged in, or it has timed out at a saturated server or during a failover.
 """
 
 from __future__ import annotations
@@ -208,7 +208,7 @@ class RespConnection(ClientConnection):
         """Leave the registry; if the client has closed, execute its remaining commands first."""
         state, flow = self.state, self._flow
         if error is not None:
-            self._wait.note_close(self)
+            self._wait.note_close(self, flow, self._gets_replies())
         self._blocking.abandon(self)
         is_by_client = state.client is Client.FINISHED or error is not None
         has_commands = self._dispatcher.has_waiting or (state.is_open and flow.has_backlog)
@@ -243,7 +243,7 @@ class RespConnection(ClientConnection):
         """Keep a half-closed connection until its requests are answered."""
         state = self.state
         state.process(Event.END_OF_INPUT)
-        self._wait.note_close(self)
+        self._wait.note_close(self, self._flow, self._gets_replies())
         if self.blocked is not None:
             # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._blocking.abandon(self)
@@ -293,8 +293,12 @@ class RespConnection(ClientConnection):
         self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
     def gives_up_before(self, answer_seconds: float, /) -> bool:
-        if not self._wait.is_in_vain(self, self._flow, answer_seconds):
-            return False
+        return self._wait.is_in_vain(self, self._flow, answer_seconds) and self._gets_replies()
+
+    def is_abandoned(self) -> bool:
+        return self._wait.abandoned_seconds <= self._clients.round_trips.failover_seconds
+
+    def _gets_replies(self) -> bool:
         # Nobody would see the refusal of a command without a reply.
         return not any(isinstance(slot, SilentSlot) for slot in self._replies.slots)
 

@@ -25,8 +25,8 @@ class FlowControl:
 
     __slots__ = (
         "_is_restrained", "_limits", "_replies", "_state", "_write_buffer_bytes_max", "is_blocked",
-        "is_buffering", "is_paused", "is_resuming", "lacks_memory", "loop", "transport", "unparsed",
-        "watch",
+        "is_buffering", "is_paused", "is_resuming", "lacks_memory", "loop", "resumed_seconds",
+        "transport", "unparsed", "watch",
     )  # fmt: skip
 
     def __init__(self, state: ConnectionState, replies: ReplyQueue, limits: ClientLimits) -> None:
@@ -43,6 +43,8 @@ class FlowControl:
         """Whether input that has waited is being dispatched further up the stack."""
         self.is_paused = False
         """Whether the socket is not read."""
+        self.resumed_seconds = float("-inf")
+        """When it was last read again after a pause, by the loop's clock."""
         self.is_blocked = False
         """Whether the write buffer is full."""
         self.is_buffering = False
@@ -144,7 +146,7 @@ class FlowControl:
         """Resume reading in any case."""
         transport = self.transport
         if self.is_paused and transport is not None and not transport.is_closing():
-            self.is_paused = False
+            self.is_paused, self.resumed_seconds = False, self.event_loop().time()
             transport.resume_reading()
 
     def writing_paused(self) -> None:

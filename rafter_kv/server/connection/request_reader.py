@@ -127,9 +127,12 @@ class RequestReader:
         flow.pause_if_full()
 
     def resume(self, connection: ClientConnection) -> None:
-        """Dispatch the input that has waited for the holds."""
+        """Dispatch the input that has waited for the holds, unless its client has abandoned it."""
         state, flow, dispatcher = connection.state, self._flow, self._dispatcher
         if state.stage is Stage.CLOSED or state.stage is Stage.HALF_CLOSED or flow.is_resuming:
+            return
+        if connection.is_abandoned():
+            connection.close_after_replies()
             return
         commands, dispatcher.held = dispatcher.held, []
         if commands:
@@ -227,6 +230,9 @@ class RequestReader:
         state, flow = connection.state, self._flow
         connection.is_loading = connection.is_loading or _is_long_pipeline(flow.unparsed)
         while flow.unparsed and state.is_open and not state.is_held:
+            if connection.is_abandoned():
+                connection.close_after_replies()
+                break
             # Nothing is unparsed meanwhile, or the chunk would be kept again.
             data, flow.unparsed = flow.unparsed, bytearray()
             chunk = bytes(memoryview(data)[: _chunk_length(data)])

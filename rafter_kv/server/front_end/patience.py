@@ -16,6 +16,11 @@ OVERLOADED: Final = RequestOutcome(
     "-BUSY The server is overloaded, and cannot answer before this client's timeout; "
     "nothing was executed",
 )
+ABANDONED: Final = RequestOutcome(
+    Status.UNAVAILABLE,
+    "-CLUSTERDOWN The client closed its connection while a group had no leader; "
+    "nothing was executed",
+)
 CLOSE_SECONDS: Final = 0.1
 """How long a refusal waits, to see whether its client closes without reading."""
 TIMEOUT_SECONDS_MIN: Final = 0.2

@@ -12,13 +12,18 @@ _PERIOD_SECONDS: Final = 0.5
 class RoundTrips:
     """The router notes each answered batch, and the connections read `seconds`."""
 
-    __slots__ = ("_end_seconds", "_period_max", "is_in_vain", "overload_end_seconds", "seconds")
+    __slots__ = (
+        "_end_seconds", "_period_max", "failover_seconds", "is_in_vain", "overload_end_seconds",
+        "seconds",
+    )  # fmt: skip
 
     def __init__(self) -> None:
         self.seconds = 0.0
         """The longest round trip of the last two periods in which there were any."""
         self.overload_end_seconds = float("-inf")
         """The shard counts as overloaded until then."""
+        self.failover_seconds = float("-inf")
+        """When commands last waited for a group to get a leader."""
         self.is_in_vain: Callable[[int, CommandSource, int], bool] = lambda *_: False
         """Set by the router: whether a group would answer a new request too late for its client,
         after its queue and a number of further commands."""

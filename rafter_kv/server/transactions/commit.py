@@ -43,7 +43,7 @@ class Publishers(Completion):
 class Answer(Replies):
     """The results of one request on a lane. `outcome` is valid once none is `waiting`."""
 
-    __slots__ = ("_lane", "_then", "group", "is_needed", "outcome")
+    __slots__ = ("_lane", "_then", "group", "is_decision", "is_needed", "outcome")
 
     def __init__(
         self, lane: Lane, group: int, count: int, then: Callable[[Answer], None] | None
@@ -53,11 +53,15 @@ class Answer(Replies):
         self._then = then
         self.group = group
         self.outcome: RequestOutcome = DONE
+        self.is_decision = False
         self.is_needed = False
         """See `Replies.needs_outcome`."""
 
     def needs_outcome(self) -> bool:
         return self.is_needed
+
+    def is_abandoned(self) -> bool:
+        return self.is_decision and any(each.is_abandoned() for each in self._lane.clients)
 
     def to_delay(self) -> Completion:
         return self._lane.publishers or self
@@ -89,6 +93,8 @@ class Lane:
         """The deadline for subsequent requests; 0 gives each its own timeout."""
         self.is_shared = False
         """See `Replies.is_shared`."""
+        self.clients: Sequence[CommandSource] = ()
+        """An unsent decision is dropped if one of them has abandoned its request."""
         self.publishers: Publishers | None = None
         """Is delayed in place of its answers, so that no lock is kept meanwhile."""
         self._on_answer: Callable[[Answer], None] | None = None
@@ -187,7 +193,9 @@ class Commit:
         self._participants = sorted([group for group in locking if group != self.coordinator])
         step = DecideStep.encode(self.number, self._participants)
         head = self._head(step, watched, self._expiry_ms)
-        return self._lane.log(self.coordinator, head + commands, partial(self._decided, locking))
+        answer = self._lane.log(self.coordinator, head + commands, partial(self._decided, locking))
+        answer.is_decision = True
+        return answer
 
     def _decided(self, locking: list[int], answer: Answer) -> None:
         if answer.outcome.status is Status.DONE:

@@ -20,6 +20,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.patience import ABANDONED
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.contention import (
     CallLater,
@@ -111,6 +112,8 @@ class Coordinator:
             chosen.method = Method.INTERACTIVE_COMMIT  # its group is likely to refuse it
         if not (transaction.steps or transaction.watched):
             transaction.finish(DONE, [])
+        elif transaction.source.is_abandoned():
+            transaction.finish(ABANDONED)
         elif chosen.method is Method.INTERACTIVE_COMMIT:
             transaction.is_interactive = True
             self._queue.add(Member(transaction, None))
@@ -289,7 +292,8 @@ class Coordinator:
         is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
         if divisions[0].is_administrative or is_long:
             commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
-        commit.begin(min([each.transaction.deadline_seconds for each in members]))
+        clients = [each.transaction.source for each in members]
+        commit.begin(min([each.transaction.deadline_seconds for each in members]), clients)
 
     def _ended(self, round_: Round, outcome: RequestOutcome) -> None:
         """Answer the members of a commit. If one of several may be to blame, each tries alone."""

@@ -336,6 +336,7 @@ class _InteractiveCommit:
         if not members or _earliest(members) <= self._deadlines.now_seconds():
             raise Restart(TOO_LATE)
         participants.lane.deadline_seconds = _earliest(members)
+        participants.lane.clients = [member.transaction.source for member in members]
         self._round.spans_groups = participants.count > 1
         steps = [step for member in members for step in member.transaction.steps[:1]]
         participants.needs_outcome = any(step.slot.needs_outcome() for step in steps)

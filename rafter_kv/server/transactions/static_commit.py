@@ -8,14 +8,14 @@ prepares like a participant, so the attempt can still abort if that group turns 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.machine.steps import HELD
 from rafter_kv.data.state.transactions import with_hold_seconds
 from rafter_kv.results import OK
-from rafter_kv.server.front_end.in_flight.reply_slot import REPLY_LOST
+from rafter_kv.server.front_end.in_flight.reply_slot import REPLY_LOST, CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import End
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.transactions.commit import Answer, Commit, Lane
@@ -69,9 +69,9 @@ class StaticCommit:
         self.phase_seconds = 0.0
         """If not 0, each phase has this much time instead of the deadline."""
 
-    def begin(self, deadline_seconds: float) -> None:
-        """Start the attempt. It is not decided after the deadline."""
-        lanes = self._lanes
+    def begin(self, deadline_seconds: float, clients: Sequence[CommandSource] = ()) -> None:
+        """Start the attempt. It is not decided after the deadline, or once a client abandons it."""
+        lanes, self._lane.clients = self._lanes, clients
         if not self._lane.open(self._answered):
             self._end(TOO_MANY)
             return

@@ -49,6 +49,7 @@ from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
 from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.kv_service.router.abandoned import drop_abandoned, is_abandoned
 from rafterd.kv_service.router.backlog import (
     awaits_recall,
     carry_over,
@@ -135,11 +136,35 @@ class KvRouter(Router):
                 self._answer_bystanders(route, now_seconds)
                 if now_seconds < route.named_seconds + _ENTRY_SECONDS:
                     self._report_bystanders(route)
-            if self.deferred.waiting and any(is_abandoned := self.deferred.abandoned_in(route)):
-                self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(is_abandoned))
+            if self.deferred.waiting and any(are_unread := self.deferred.abandoned_in(route)):
+                self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(are_unread))
+            self._watch_leader(route)
         if self.deferred.waiting:
             self.deferred.keep_only(self._busy)
         super().tick()
+
+    def _watch_leader(self, route: Route) -> None:
+        """Note a failover if the commands of a route cannot be sent, or their term has ended."""
+        batches = route.outstanding
+        if not (batches or route.queue.commands):
+            route.waiting_term = -1
+            return
+        is_cut_off = not self._leaders.find(route) or (bool(batches) and batches[0].target is None)
+        if is_cut_off or route.has_new_term():
+            self._note_failover(route)
+        route.waiting_term = route.term
+
+    def _note_failover(self, route: Route) -> None:
+        self.round_trips.failover_seconds, route.waiting_term = self._now_seconds(), route.term
+        if not self.is_draining:  # or later commands may wait in the `Rerouter`, and be executed
+            drop_abandoned(route, self._tickets)
+
+    def _follow_leader(self, route: Route) -> None:
+        self._leaders.find(route)
+        if route.has_new_term():
+            self._note_failover(route)
+        if route.outstanding:
+            super()._follow_leader(route)
 
     def queue_seconds(self) -> float:
         """Return for how long the oldest command has waited behind a saturated leader."""
@@ -349,8 +374,12 @@ class KvRouter(Router):
                 self.is_draining = True
 
     def _ready_count(self, route: Route) -> int:
+        if route.has_new_term():
+            self._note_failover(route)
+        elif route.main is None and is_abandoned(route.queue.slots[0]):
+            drop_abandoned(route, self._tickets)
         count = len(route.queue.commands)
-        if self.deferred.waiting:
+        if count and self.deferred.waiting:
             # While a route is drained, all connections wait for its commands.
             is_urgent = route.group in self._draining_groups
             count = self.deferred.arrange(route, self._now_seconds(), is_urgent)

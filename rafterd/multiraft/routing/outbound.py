@@ -260,6 +260,7 @@ class Route:
         "swept_seconds",
         "term",
         "timeout",
+        "waiting_term",
         "worked_seconds",
     )
 
@@ -290,6 +291,8 @@ class Route:
         """Whether sending waits for the next tick, or for news of another leader."""
         self.leader = 0
         self.term = 0
+        self.waiting_term = -1
+        """The term at the last tick, if commands were waiting then; otherwise -1."""
         self.avoid_node = 0
         self.avoid_term = 0
         self.next_member = 0
@@ -365,6 +368,10 @@ class Route:
             self.leader = leader
             self.term = term
             self.is_held = False
+
+    def has_new_term(self) -> bool:
+        """Return whether a leader was elected while commands waited."""
+        return 0 <= self.waiting_term < self.term
 
     def deny(self, node: int, term: int) -> None:
         """Remember that `node` has said that it does not lead in `term`.

@@ -105,6 +105,13 @@ class CommandSource:
         """Return whether an answer at that time would be in vain: see `Patience`."""
         return False
 
+    def is_abandoned(self) -> bool:
+        """Return whether the client closed after waiting, and a failover may have been the reason.
+
+        Its unsent commands are then dropped. A yes is final.
+        """
+        return False
+
     def may_chain(self) -> bool:
         """Return whether the commands behind a blocking one may be sent together with it."""
         return False
@@ -166,6 +173,10 @@ class Replies(Completion):
         For results that hold the only copy of popped elements. `replans` must be true as well.
         """
         return False
+
+    def is_abandoned(self) -> bool:
+        """Return whether its commands are dropped if they are unsent: see `CommandSource`."""
+        return self.connection.is_abandoned()
 
     def is_shared(self) -> bool:
         """Return whether several clients wait for it, so that long work gets no more time."""

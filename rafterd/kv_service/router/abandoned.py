@@ -1,0 +1,54 @@
+"""Drops the unsent commands of clients that gave up during a failover.
+
+Such clients send their commands again, so the new leader would execute both attempts. A command
+that a leader may have received is never dropped. See `CommandSource.is_abandoned`.
+"""
+
+from rafter_core.sessions.completion import Completion
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies
+from rafter_kv.server.front_end.patience import ABANDONED
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+
+
+def is_abandoned(slot: Completion) -> bool:
+    """Return whether the unsent commands of a slot are to be dropped."""
+    return isinstance(slot, Replies) and slot.is_abandoned()
+
+
+def drop_abandoned(route: Route, tickets: dict[int, OutboundBatch]) -> None:
+    """Fail those in the queue, and in the last batches if no attempt can have been executed.
+
+    The other commands of these batches return to the queue. A connection loses its last commands
+    on the route, so none is executed without those before it.
+    """
+    batches, count = route.outstanding, 0
+    for at, outbound in enumerate([*batches][::-1]):
+        if not _is_unsent(outbound):
+            break
+        if True in _are_abandoned(outbound.slots):
+            count = at + 1
+    for _ in range(count):
+        outbound = batches.pop()
+        del tickets[outbound.ticket]
+        if not outbound.is_read:
+            route.sequence = outbound.batch.sequence - 1
+        route.queue.put_first(outbound.as_queue(), are_recalled=True)
+    route.queue.fail_chosen(_are_abandoned(route.queue.slots), ABANDONED)
+
+
+def _is_unsent(outbound: OutboundBatch) -> bool:
+    """Return whether a batch may be taken apart. The direct requests of a lane never queue."""
+    if outbound.target is not None or outbound.poisoned or outbound.is_local:
+        return False
+    return outbound.route.main is not None if outbound.is_read else not outbound.unresolved
+
+
+def _are_abandoned(slots: list[Completion]) -> list[bool]:
+    chosen: list[bool] = []
+    last: Completion | None = None
+    is_chosen = False
+    for slot in slots:
+        if slot is not last:
+            last, is_chosen = slot, is_abandoned(slot)
+        chosen.append(is_chosen)
+    return chosen

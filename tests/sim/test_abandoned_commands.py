@@ -1,0 +1,181 @@
+"""Clients that give up during a failover: they send again, so their first attempts must not run."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from tests.nemesis.clients import Connection
+from tests.sim.load import GAVE_UP, Application
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, let_pass, scripted
+
+TIMEOUT_SECONDS = 0.4
+OUTAGE_SECONDS = 1.2
+PUSH_TO_ALL = b"for _, key in ipairs(KEYS) do redis.call('RPUSH', key, 'job') end return 1"
+FAR, NEAR = b"b", b"a"
+"""Of two groups, FAR is in the first, which loses its leader."""
+
+
+def push(key, job=b"job"):
+    return (b"RPUSH", key, job)
+
+
+def multi(*commands):
+    return [(b"MULTI",), *commands, (b"EXEC",)]
+
+
+def script(*keys):
+    return (b"EVAL", PUSH_TO_ALL, b"%d" % len(keys), *keys)
+
+
+def leader_of(cluster, group):
+    return next(node for node, each in cluster.live_replicas(group).items() if each.is_leader)
+
+
+@contextlib.contextmanager
+def failover(cluster, *, is_silent=False, group=1):
+    """Leave a group without a leader during the block. Yields a node that keeps running."""
+    lost = leader_of(cluster, group)
+    others = [node for node in cluster.live_replicas(group) if node != lost]
+    others.sort(key=lambda node: node != leader_of(cluster, len(cluster._groups()) + 1 - group))
+    outsiders = [node for node in cluster.nodes if node != lost and node not in others]
+    for loop in cluster.nodes[others[1]].loops:
+        loop.pause(60.0)
+    if is_silent:
+        for loop in cluster.nodes[lost].loops:
+            loop.pause(60.0)
+    else:
+        cluster.nodes[lost].is_kept_down = True
+        cluster.nodes[lost].kill()
+    let_pass(cluster, 0.05)
+    yield (outsiders or others)[0]
+    let_pass(cluster, OUTAGE_SECONDS)
+    for loop in cluster.nodes[others[1]].loops:
+        loop.resume()
+    let_pass(cluster, 6.0)
+
+
+def talk_to(cluster, node, talk):
+    """Begin `talk` on a new connection, which is closed afterwards. Returns its task."""
+
+    async def run():
+        address = cluster.nodes[node].host, CLIENT_PORT
+        with contextlib.closing(await Connection.open(address)) as connection:
+            return await talk(connection)
+
+    return cluster._make_loop("client").create_task(run())
+
+
+def lengths(cluster, node):
+    return [int(each) for each in ask(cluster, node, "LLEN b", "LLEN a")]
+
+
+@pytest.mark.parametrize(
+    ("layout", "request_"),
+    [
+        pytest.param({}, [push(FAR)], id="command", marks=pytest.mark.quick),
+        pytest.param({}, [push(FAR), (b"LLEN", FAR), push(NEAR)], id="pipeline"),
+        pytest.param({}, [*[(b"LLEN", FAR)] * 100, push(FAR)], id="beyond the window"),
+        pytest.param({}, [push(FAR, bytes(20_000))], id="long value"),
+        pytest.param({}, multi(push(FAR), push(NEAR)), id="MULTI"),
+        pytest.param({}, multi(*[push(FAR)] * 300), id="long MULTI"),
+        pytest.param({}, [script(FAR)], id="script"),
+        pytest.param({"nodes": 4, "replication": 3}, [push(FAR)], id="node without a replica"),
+        pytest.param({"groups": 2}, [push(FAR)], id="one of two groups"),
+        pytest.param({"groups": 2}, [push(FAR), push(NEAR)], id="pipeline across groups"),
+        pytest.param({"groups": 2}, multi(push(FAR), push(NEAR)), id="MULTI across groups"),
+        pytest.param({"groups": 2}, [script(NEAR, FAR)], id="script across groups"),
+        pytest.param({"groups": 2}, [push(FAR), script(NEAR), push(NEAR)], id="held back"),
+    ],
+)
+def test_only_the_requests_of_clients_that_still_wait_are_executed(layout, request_):
+    with scripted(**layout) as cluster:
+        first = Application(cluster, "first", node=1)
+        first.send(request_)
+        first.finish()
+        once = lengths(cluster, 1)
+        with failover(cluster) as node:
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            staying = Application(cluster, "staying", node=node)
+            for each in leaving, staying, leaving, staying, leaving:
+                each.send(request_)
+                let_pass(cluster, 0.01)
+        assert leaving.finish()[GAVE_UP] == 3
+        assert staying.finish() == {"ok": 2 * len(request_)}
+        assert lengths(cluster, node) == [3 * each for each in once]
+        let_pass(cluster, 0.1)
+        assert "connected_clients:1\r" in ask(cluster, node, "INFO clients")[0]
+
+
+@pytest.mark.parametrize("group", [1, 2])
+def test_a_dropped_transaction_leaves_no_lock_whichever_group_decides(group):
+    with scripted(groups=2) as cluster:
+        with failover(cluster, group=group) as node:
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            leaving.send(multi(push(FAR), push(NEAR)))
+        leaving.finish()
+        assert ask(cluster, node, "RPUSH a job", "RPUSH b job") == ["1", "1"]
+
+
+def test_what_a_silent_leader_has_received_is_executed_but_nothing_behind_it():
+    with scripted(settings={"raft.batches_in_flight_max": 1}) as cluster:
+        with failover(cluster, is_silent=True) as node:
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            leaving.send([push(FAR), *[(b"LLEN", FAR)] * 100, push(NEAR)])
+            for _ in range(8):
+                let_pass(cluster, 0.01)
+                leaving.send([push(FAR)])
+        assert leaving.finish() == {GAVE_UP: 9}
+        assert lengths(cluster, node) == [1, 0]
+
+
+@pytest.mark.parametrize("groups", [1, 2])
+@pytest.mark.parametrize("count", [1, 2000], ids=["short", "long"])
+def test_a_client_that_sends_and_closes_is_served(groups, count):
+    with scripted(groups=groups) as cluster:
+        with failover(cluster) as node:
+            sender = Application(cluster, "sender", node=node)
+            sender.send([push(FAR), script(NEAR), *[push(FAR)] * count], reads=False)
+        sender.finish()
+        assert lengths(cluster, node) == [1 + count, 1]
+
+
+@pytest.mark.parametrize(("wait_seconds", "reply"), [(0.05, "1"), (TIMEOUT_SECONDS, "CLUSTERDOWN")])
+def test_a_client_that_half_closes_is_served_or_told_that_it_was_not(wait_seconds, reply):
+    async def talk(connection):
+        connection.send([push(FAR)])
+        await asyncio.sleep(wait_seconds)
+        connection._writer.write_eof()
+        return str(await connection.receive(10.0))
+
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            task = talk_to(cluster, node, talk)
+        assert task.result().split()[0] == reply
+        assert lengths(cluster, node) == [reply == "1", 0]
+
+
+@pytest.mark.parametrize("mode", [b"OFF", b"SKIP"])
+def test_a_client_that_wants_no_reply_is_served_whenever_it_closes(mode):
+    async def talk(connection):
+        connection.send([(b"CLIENT", b"REPLY", mode), push(FAR)])
+        await asyncio.sleep(TIMEOUT_SECONDS)
+
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            talk_to(cluster, node, talk)
+        assert lengths(cluster, node) == [1, 0]
+
+
+def test_without_a_failover_a_client_that_closes_after_waiting_is_served():
+    with scripted(nodes=1, groups=2) as cluster:
+        leaving, disk = Application(cluster, "leaving", TIMEOUT_SECONDS), cluster.nodes[1].disk
+        usual, disk.sync_seconds = disk.sync_seconds, (1.0, 1.0)
+        for _ in range(3):
+            leaving.send([push(FAR), script(NEAR, FAR), *multi(push(FAR), push(NEAR))])
+            let_pass(cluster, 0.01)
+        disk.sync_seconds = usual
+        assert leaving.finish() == {GAVE_UP: 3}
+        let_pass(cluster, 3.0)
+        assert lengths(cluster, 1) == [9, 6]
