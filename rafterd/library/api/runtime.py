@@ -352,8 +352,8 @@ class Runtime:
         machine = replica.machine
         assert isinstance(machine, SessionMachine), "a node has no others"
         warnings.append(machine.observer.warning(self.environment.wall_seconds()))
-        if machine.snapshot_failure:
-            warnings.append(f"snapshots fail, so the log grows: {machine.snapshot_failure}")
+        if failure := machine.snapshot_failure or self.host.snapshots.disk_failure(replica):
+            warnings.append(f"snapshots fail, so the log grows: {failure}")
         if self.is_removed(group):
             warnings.append(f"this replica was removed: drop_replica({group}) frees its space")
         warnings.append(held_notice(self._planner.holders(replica)))

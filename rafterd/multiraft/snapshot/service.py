@@ -27,7 +27,7 @@ from rafter_transport.tls import PeerTls
 from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.environment import Environment
-from rafterd.multiraft.engine.replica import LOG_START, LogPosition
+from rafterd.multiraft.engine.replica import LOG_START, LogPosition, Replica
 from rafterd.multiraft.settings import SHARDS_MAX, HostConfig, SnapshotSection
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.sender import SnapshotSender, log_position, set_aside
@@ -242,6 +242,10 @@ class SnapshotService:
     def compactable_index(self, group: int) -> int:
         """Return up to where neither a retained snapshot nor a transfer needs a group's log."""
         return self._taker.compactable_index(group)
+
+    def disk_failure(self, replica: Replica) -> str:
+        """Return why a replica's last snapshot could not be written, or an empty string."""
+        return self._taker.disk_failure(replica)
 
     def delay_compaction(self, is_delayed: Callable[[int, int], bool]) -> None:
         """Ask before compacting a group's log up to an index. On True, the caller does it later."""

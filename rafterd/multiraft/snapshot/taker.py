@@ -110,6 +110,8 @@ class SnapshotTaker:
         self._is_closed = False
         # Groups whose last snapshot failed on a full disk.
         self._disk_full_groups: set[int] = set()
+        # The index and the error of each group's last snapshot, if that could not be written.
+        self._unwritten: dict[int, tuple[int, str]] = {}
         # Groups that another component snapshots, and those whose snapshot was aborted for it.
         self._lent: set[int] = set()
         self._disturbed: set[int] = set()
@@ -193,6 +195,11 @@ class SnapshotTaker:
         index = self.schedule.retained_index(group)
         read_index = self.store.oldest_read_index(group)
         return index if read_index is None or self.engine.is_disk_full else min(index, read_index)
+
+    def disk_failure(self, replica: Replica) -> str:
+        """Return why a snapshot could not be written; nothing once the replica has a later one."""
+        index, reason = self._unwritten.get(replica.group, (0, ""))
+        return reason if replica.snapshot_index < index <= replica.node.applied else ""
 
     def close(self) -> None:
         """Stop taking snapshots, and abort the one in progress; `work` returns soon."""
@@ -303,6 +310,7 @@ class SnapshotTaker:
         self.store.admit(writer)
         self.counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
         self._disk_full_groups.discard(group)
+        self._unwritten.pop(group, None)
         if info.manifest.size_bytes >= LARGE_BYTES:
             self._retry_at_seconds[group] = started_seconds + INTERVAL_SECONDS
         seconds = round(now_seconds - started_seconds, 1)
@@ -346,6 +354,8 @@ class SnapshotTaker:
             return
         self._retry_at_seconds[group] = self.now_seconds() + RETRY_SECONDS
         self.counters[Counter.SNAPSHOTS_FAILED_TOTAL] += 1
+        if isinstance(error, StorageError):
+            self._unwritten[group] = index, str(error)
         if isinstance(error, SnapshotFailed) and error.is_disk_full:
             # Snapshots are tried again all the time, since they free the log; log this once.
             if group in self._disk_full_groups:

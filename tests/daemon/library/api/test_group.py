@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import threading
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -216,6 +218,29 @@ def test_a_failed_snapshot_affects_nothing_else(
             machine.given = [b"[1, ", bytearray(b"1]")]
             assert (await group.snapshot()).index > 0
             assert await group.propose(b"1") == 2
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
+def test_the_status_warns_while_snapshots_cannot_be_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(code, os.strerror(code))
+
+    async def main() -> None:
+        async with Node(configs(tmp_path, 1)[1]) as node:
+            group = await node.open_group(1, Counter)
+            await group.propose(b"1")
+            with monkeypatch.context() as patch:
+                patch.setattr(Path, "rename", refuse)
+                taking = asyncio.create_task(group.snapshot())
+                await until(lambda: group.status().warning)
+                assert group.status().warning.startswith("snapshots fail, so the log grows: ")
+                assert os.strerror(code) in group.status().warning
+            await taking
+            assert not group.status().warning
 
     asyncio.run(main())
 
