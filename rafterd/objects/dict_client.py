@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from rafter_core.log_event import LogEvent
 from rafterd.library.api.errors import GroupError
@@ -22,6 +22,9 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 V = TypeVar("V")
 W = TypeVar("W")
+
+Undecodable: TypeAlias = Literal["raise", "skip"] | None
+"""What the `items` of a transaction does about a value that it cannot decode."""
 
 
 @dataclass(frozen=True)
@@ -58,18 +61,25 @@ def check_ttl(ttl: float | None, keep_ttl: bool) -> bool:
 class DictClient(Generic[V]):
     """Encodes the values of a dict, where None stands for an absent key, and makes its calls."""
 
-    def __init__(self, link: Link, values: type[V], timeout: float) -> None:
+    def __init__(
+        self, link: Link, values: type[V], timeout: float, undecodable: Undecodable = None
+    ) -> None:
+        if undecodable not in ("raise", "skip", None):
+            raise InvalidArgument(f'`undecodable` must be "raise" or "skip", not {undecodable!r}')
+        self.undecodable = undecodable
+        self._has_warned = False
         self.link = link
         self.timeout = timeout
         self.contention = Contention()
         self._values = Values(values, link.has_older_readers)
         self._others: dict[object, DictClient[Any]] = {}
 
-    def of(self, values: type[W]) -> DictClient[W]:
-        """Return a client of the same dict for another type."""
-        if values not in self._others:
-            self._others[values] = DictClient(self.link, values, self.timeout)
-        return self._others[values]
+    def of(self, values: type[W], undecodable: Undecodable) -> DictClient[W]:
+        """Return a client of the same dict for another type. None keeps `undecodable`."""
+        key = values, self.undecodable if undecodable is None else undecodable
+        if key not in self._others:
+            self._others[key] = DictClient(self.link, values, self.timeout, key[1])
+        return self._others[key]
 
     def pack(self, value: V | None) -> bytes | None:
         return None if value is None else self._values.pack(value)
@@ -82,11 +92,16 @@ class DictClient(Generic[V]):
     def unpack(self, key: str, packed: bytes | None) -> V | None:
         return None if packed is None else self._values.unpack(packed, key)
 
-    def check_versions(self, listing: Listing[V]) -> None:
-        """Raise UndecodableValue if a listing lacks a value of another version of its type."""
-        for key, packed in listing.undecodable.items():
-            if self._values.is_other_version(packed):
-                self._values.unpack(packed, key)
+    def other_version(self, errors: list[UndecodableValue]) -> UndecodableValue | None:
+        """Return the first error whose value seems to be of another version of the type."""
+        return next((each for each in errors if self._values.is_other_version(each.packed)), None)
+
+    def warn_once(self, error: UndecodableValue) -> None:
+        """Log that a transaction has overlooked a value."""
+        if not self._has_warned:
+            self._has_warned = True
+            advice = 'pass undecodable="raise" or "skip" to the dict'
+            logger.warning(LogEvent("transaction left out a value", error=error, advice=advice))
 
     def are_equal(self, key: str, expected: bytes | None, found: bytes | None) -> bool:
         """Tell whether a value is the expected one in another encoding, as a reordered dict is."""
@@ -128,7 +143,10 @@ class DictClient(Generic[V]):
         return expected if outcome.failed is None else outcome.found
 
     async def items(self, prefix: str) -> Listing[V]:
-        return self.listing(*await self.packed_items(prefix))
+        listing, errors = self.listing(*await self.packed_items(prefix))
+        if errors:
+            logger.warning(LogEvent("value not decoded", error=errors[0]))
+        return listing
 
     async def packed_items(self, prefix: str) -> tuple[Position, dict[str, bytes | None]]:
         """Read the pages, then the changes that were made between the first and the last."""
@@ -148,18 +166,22 @@ class DictClient(Generic[V]):
             await self.link.call(DictState.position, *position)
         return positions[-1], found
 
-    def listing(self, position: Position, found: dict[str, bytes | None]) -> Listing[V]:
+    def listing(
+        self, position: Position, found: dict[str, bytes | None]
+    ) -> tuple[Listing[V], list[UndecodableValue]]:
+        """Decode entries. Return an error too for each that is left out."""
         listing: Listing[V] = Listing()
+        errors = []
         listing.revision, listing.undecodable = position[0], {}
         for key in sorted(found):
             if (packed := found[key]) is not None:
                 try:
                     listing[key] = self._values.unpack(packed, key)
                 except UndecodableValue as error:
-                    if not listing.undecodable:
-                        logger.warning(LogEvent("value not decoded", error=error))
+                    error.__context__ = None  # the frames would take more memory than the value
+                    errors.append(error.with_traceback(None))
                     listing.undecodable[key] = packed
-        return listing
+        return listing, errors
 
 
 class Watch(Generic[V]):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import Generic, TypeVar, cast
 
-from rafterd.objects.dict_client import Change, DictClient, Listing, Watch
+from rafterd.objects.dict_client import Change, DictClient, Listing, Undecodable, Watch
 from rafterd.objects.dict_commits import DictState2
 from rafterd.objects.dict_state import DictState
 from rafterd.objects.link import Awaited, Blocking, Link, finish
@@ -29,12 +29,24 @@ class Dict(Generic[V]):
     """A dict from strings to `values`, in a group that was opened with `Dict.machine`.
 
     All calls are linearizable, and raise the errors of `propose` and `read` after `timeout`.
+
+    `undecodable` tells whether `Transaction.items` should "raise" for a value of another type, or
+    "skip" it. Choose "raise" unless a prefix has values of several types.
     """
 
     machine = staticmethod(replicated(DictState2))
 
-    def __init__(self, group: Awaited, values: type[V], *, timeout: float = 5.0) -> None:
-        self._client = DictClient(Link(group, timeout, must_block=False), values, timeout)
+    def __init__(
+        self,
+        group: Awaited,
+        values: type[V],
+        *,
+        timeout: float = 5.0,
+        undecodable: Undecodable = None,
+    ) -> None:
+        self._client = DictClient(
+            Link(group, timeout, must_block=False), values, timeout, undecodable
+        )
 
     async def get(self, key: str) -> V | None:
         """Return a key's value, or None."""
@@ -133,8 +145,17 @@ class SyncDict(Generic[V]):
 
     machine = staticmethod(replicated(DictState2))
 
-    def __init__(self, group: Blocking, values: type[V], *, timeout: float = 5.0) -> None:
-        self._client = DictClient(Link(group, timeout, must_block=True), values, timeout)
+    def __init__(
+        self,
+        group: Blocking,
+        values: type[V],
+        *,
+        timeout: float = 5.0,
+        undecodable: Undecodable = None,
+    ) -> None:
+        self._client = DictClient(
+            Link(group, timeout, must_block=True), values, timeout, undecodable
+        )
 
     def get(self, key: str) -> V | None:
         return finish(self._client.get(key))

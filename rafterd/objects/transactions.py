@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from rafterd.objects.dict_client import DictClient, Listing, check_ttl
+from rafterd.objects.dict_client import DictClient, Listing, Undecodable, check_ttl
 from rafterd.objects.dict_commits import Check, DictState2, Outcome, Receipt, Write, check_limits
 from rafterd.objects.errors import Conflict, HistoryLost, InvalidArgument, UndecodableValue
 from rafterd.objects.link import Deadline, Link, finish
@@ -162,6 +162,7 @@ class _PartialListing(Listing[V]):
     """A listing that lacks values. `error` is None once the program has asked which."""
 
     error: UndecodableValue | None = None
+    is_fatal = False
 
     def __getattribute__(self, name: str) -> Any:
         if name == "undecodable":
@@ -247,21 +248,24 @@ class _Attempt:
             await self._read([])
             self._seen |= found
         found |= {key: each.value for key, each in self.writes.items() if key.startswith(prefix)}
-        listing = client.listing(position, found)
-        try:
-            client.check_versions(listing)
-        except UndecodableValue as error:
-            error.add_note("To continue without such values, read the listing's `undecodable`.")
-            self._partial.append(partial := _PartialListing(listing))
-            vars(partial).update(vars(listing), error=error)
-            return partial
-        return listing
+        listing, errors = client.listing(position, found)
+        if not errors or client.undecodable == "skip":
+            return listing
+        if client.undecodable == "raise":
+            raise errors[0]
+        if fatal := client.other_version(errors):
+            fatal.add_note("To continue without such values, read the listing's `undecodable`.")
+        self._partial.append(partial := _PartialListing(listing))
+        vars(partial).update(vars(listing), error=fatal or errors[0], is_fatal=fatal is not None)
+        return partial
 
     def check_listings(self) -> None:
-        """Raise UndecodableValue if the function has overlooked a value."""
-        for each in self._partial:
+        """Raise UndecodableValue or warn if the function has overlooked a value."""
+        for each in sorted(self._partial, key=lambda each: not each.is_fatal):
             if each.error is not None:
-                raise each.error
+                if each.is_fatal:
+                    raise each.error
+                self._client.warn_once(each.error)
 
     async def _read(self, keys: list[str]) -> None:
         await self._let_losers_pass(keys)
@@ -302,14 +306,20 @@ class _Writing(Generic[V]):
 class Transaction(_Writing[V]):
     """What the function of `Dict.transact` gets. Its reads see one state, and its own writes.
 
-    `get` raises UndecodableValue for a value of another type, and `items` leaves it out. If
-    that is another version of the same type, such as a record with a new status, `transact` raises
-    and writes nothing, unless the function has read `Listing.undecodable`.
+    `get` raises UndecodableValue for a value of another type. So does `items` if the dict has
+    `undecodable="raise"`; with `"skip"` it leaves the value out.
+
+    Without that argument, `items` leaves it out too. Unless the function then reads
+    `Listing.undecodable`, a warning is logged once, or `transact` raises and writes nothing if the
+    value looks like another version of the same type, such as a record with a new status.
     """
 
-    def of(self, values: type[W]) -> Transaction[W]:
-        """Return the same transaction for keys whose values have another type."""
-        return Transaction(self._attempt, self._client.of(values))
+    def of(self, values: type[W], *, undecodable: Undecodable = None) -> Transaction[W]:
+        """Return the same transaction for keys whose values have another type.
+
+        It keeps the choice of `undecodable`, unless it is given another.
+        """
+        return Transaction(self._attempt, self._client.of(values, undecodable))
 
     async def get(self, key: str) -> V | None:
         """Return a key's value, or None."""
@@ -331,8 +341,8 @@ class Transaction(_Writing[V]):
 class SyncTransaction(_Writing[V]):
     """The `Transaction` of a `SyncDict`. Its reads block. Use it in one thread."""
 
-    def of(self, values: type[W]) -> SyncTransaction[W]:
-        return SyncTransaction(self._attempt, self._client.of(values))
+    def of(self, values: type[W], *, undecodable: Undecodable = None) -> SyncTransaction[W]:
+        return SyncTransaction(self._attempt, self._client.of(values, undecodable))
 
     def get(self, key: str) -> V | None:
         return self.get_many(key)[0]

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from pydantic import RootModel, create_model
 
-from rafterd.objects import DictState2, SyncDict, UndecodableValue
+from rafterd.objects import DictState2, InvalidArgument, SyncDict, UndecodableValue
 from tests.daemon.objects.kit import Local
 
 Status = Literal["booked", "paid"]
@@ -18,7 +18,7 @@ def model(name, fields):
     return create_model(name, **{key: (annotation, ...) for key, annotation in fields})
 
 
-def stops(declared, value, written=None):
+def stops(declared, value, written=None, **options):
     group = Local(DictState2)
     SyncDict(group, written or type(value)).set("seat/1", value)
 
@@ -26,7 +26,7 @@ def stops(declared, value, written=None):
         tx.of(int).set("count", len(tx.items("seat/")))
 
     try:
-        SyncDict(group, declared).transact(count)
+        SyncDict(group, declared, **options).transact(count)
     except UndecodableValue:
         assert SyncDict(group, int).get("count") is None
         return True
@@ -89,3 +89,40 @@ def test_a_newer_record_that_omits_most_of_its_fields_stops_a_transaction():
 def test_a_new_member_of_an_enumeration_stops_a_transaction_also_as_a_key():
     assert stops(dict[Status, int], {"paid": 1, "held": 2})
     assert not stops(dict[Status, int], {"balance": 5})
+
+
+@pytest.mark.parametrize("value", ["held", 7, {"status": "paid"}])
+def test_the_program_chooses_whether_any_undecodable_value_stops_a_transaction(value, caplog):
+    assert stops(Status, value, undecodable="raise")
+    assert not stops(Status, value, undecodable="skip")
+    assert not caplog.records
+
+
+def test_another_type_in_a_transaction_has_the_choice_of_the_dict_unless_it_makes_its_own():
+    group = Local(DictState2)
+    SyncDict(group, str).set("seat/1", "held")
+    strict, lax = (SyncDict(group, str, undecodable=each) for each in ("raise", "skip"))
+    assert lax.transact(lambda tx: [*tx.of(Status).items().undecodable]) == ["seat/1"]
+    assert strict.transact(lambda tx: tx.of(Status, undecodable="skip").items()) == {}
+    for values, function in (
+        (strict, lambda tx: tx.of(int).of(bool).items().undecodable),
+        (lax, lambda tx: tx.of(int, undecodable="raise").items()),
+        (lax, lambda tx: tx.of(int).get("seat/1")),
+    ):
+        with pytest.raises(UndecodableValue, match="seat/1"):
+            values.transact(function)
+    with pytest.raises(InvalidArgument, match='"raise" or "skip", not \'ignore\''):
+        SyncDict(group, str, undecodable="ignore")
+
+
+def test_without_a_choice_a_value_that_was_left_out_unseen_is_logged_once(caplog):
+    group = Local(DictState2)
+    SyncDict(group, str).set("seat/1", "held")
+    values = SyncDict(group, int)
+    assert values.transact(lambda tx: [*tx.items().undecodable]) == ["seat/1"]
+    assert not caplog.records
+    for _ in range(3):
+        assert values.transact(lambda tx: len(tx.items()) + len(tx.of(bool).items())) == 0
+    (message,) = caplog.messages
+    assert "seat/1" in message
+    assert "undecodable=" in message
