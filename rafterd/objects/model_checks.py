@@ -14,27 +14,35 @@ from typing import Any, Final
 from rafterd.objects.model_code import has_late_code, is_rewritten
 from rafterd.objects.model_json import (
     VALIDATOR_ERROR,
-    checking_validator,
+    input_key,
     key_of,
     objects_in,
     to_json,
 )
+from rafterd.objects.model_skipping import Kept, checking_validator
 from rafterd.objects.models import attributes_in, fields_of, is_model
 
 MASK: Final = "**********"
-_TYPE_ERRORS: Final = ("_type", "_parsing", "enum", "literal_error", "union_tag_invalid")
+_TYPE_ERRORS: Final = (
+    "_type",
+    "_parsing",
+    "enum",
+    "literal_error",
+    "union_tag_invalid",
+    "is_instance_of",
+)
 _NUMBER_ERRORS: Final = ("int_type", "float_type", "bool_type")
 _LAYOUT_ERRORS: Final = ("missing", "extra_forbidden")
 """These may come from a model's serializers and aliases, and not from its values."""
 
 
-def checked_input(model: Any) -> tuple[str, list[Any]]:
+def checked_input(model: Any, kept: Kept = frozenset()) -> tuple[str, list[Any]]:
     """Return JSON from which a model's class can make it again, and pydantic's errors for that."""
     text = _input_of(model, ())
-    errors = _errors(type(model), text)
+    errors = _errors(type(model), text, kept)
     if refused := [each for each in errors if each["type"] not in _LAYOUT_ERRORS]:
         text = _input_of(model, {key for each in refused for key in each["loc"]})
-        errors = _errors(type(model), text)
+        errors = _errors(type(model), text, kept)
     return text, [each for each in errors if not _is_due_to_json(model, each)]
 
 
@@ -69,18 +77,24 @@ def is_due_to_edit(error: Any, model: Any, read: Any, read_errors: list[Any]) ->
     was_accepted = not earlier and type(former) is cls
     if name and is_rewritten(type(model), cls, name):
         is_checked = cls.model_config.get("validate_assignment")
-        return was_accepted and not is_checked and _has_passed(former, name, kind)
+        return was_accepted and not is_checked and _has_passed(former, name, error)
     may_be_rewritten = kind.startswith(("string_", "too_")) or error["input"] is None
     if kind == VALIDATOR_ERROR or (may_be_rewritten and has_late_code(cls)):
         return was_accepted
     return _gist(error) not in map(_gist, earlier)
 
 
-def _has_passed(model: Any, name: str, kind: str) -> bool:
+def _has_passed(model: Any, name: str, error: Any) -> bool:
     """Tell whether a field's value shows that its check accepts what the model's code makes."""
-    value = vars(model).get(name)
+    value, kind = vars(model).get(name), error["type"]
+    if kind == "too_long" and error["loc"][-1:] in ((), (_key(model, name),)):
+        return True  # the check is of the container, so it needs no item
     is_empty = value is None or (isinstance(value, Sized) and not len(value))
     return not is_empty and (name in model.model_fields_set or kind != VALIDATOR_ERROR)
+
+
+def _key(model: Any, name: str) -> str:
+    return input_key(name, fields_of(type(model))[name].info)
 
 
 def _keys(error: Any) -> list[str]:
@@ -110,23 +124,16 @@ def _field_at(value: Any, place: Iterable[object]) -> tuple[Any, str]:
     return owner, "root" if getattr(owner, "__pydantic_root_model__", False) else field
 
 
-def input_key(name: str, info: Any) -> str:
-    """Return a key under which a field is validated."""
-    if info.validation_alias is None:
-        return name
-    choices = getattr(info.validation_alias, "choices", [info.validation_alias])
-    return next((each for each in choices if isinstance(each, str)), name)
-
-
-def _errors(cls: Any, text: str, strict: bool | None = None) -> list[Any]:
+def _errors(cls: Any, text: str, kept: Kept, strict: bool | None = None) -> list[Any]:
     from pydantic import ValidationError
 
     try:
-        checking_validator(cls).validate_json(text, strict=strict)
+        checking_validator(cls, kept).validate_json(text, strict=strict)
     except ValidationError as error:
         found = error.errors(include_url=False, include_context=False)
         if strict is None and not any(each["type"] in _NUMBER_ERRORS for each in found):
-            return _errors(cls, text, False)  # behind a validator, a strict date refuses its JSON
+            # Behind a validator, a strict date refuses its JSON.
+            return _errors(cls, text, kept, False)
         return found
     return []
 

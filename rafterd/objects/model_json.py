@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 from rafterd.objects.records import field_names, is_record, per_class, set_attribute
 
-_CONSTRAINTS: Final = frozenset(
+CONSTRAINTS: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern", "now_op",
      "max_digits", "decimal_places", "tz_constraint"}
 )  # fmt: skip
@@ -20,7 +20,7 @@ VALIDATOR_ERROR: Final = "after_validator"
 """The type of the errors that `checking_validator` has for the application's own validators."""
 _INPUTS: Final = {"str": (str,), "int": (str, int), "float": (str, int, float)}
 _REFUSALS: Final = (ValueError, AssertionError)
-_NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
+NOT_SCHEMAS: Final = ("default", "metadata", "serialization", "expected")
 
 
 def to_json(model: Any, **options: bool) -> str:
@@ -52,6 +52,14 @@ def from_stored_json(cls: Any, text: str) -> Any:
 def key_of(name: str, info: Any) -> str:
     """Return the key of a field in `to_json`."""
     return str(info.serialization_alias or name)
+
+
+def input_key(name: str, info: Any) -> str:
+    """Return a key under which a field is validated."""
+    if info.validation_alias is None:
+        return name
+    choices = getattr(info.validation_alias, "choices", [info.validation_alias])
+    return next((each for each in choices if isinstance(each, str)), name)
 
 
 @per_class
@@ -91,7 +99,12 @@ def is_own(function: Any) -> bool:
 
 def schemas_in(cls: Any) -> Iterator[dict[str, Any]]:
     """Yield all dicts in the core schema of a model."""
-    pending = [cls.__pydantic_core_schema__]
+    return dicts_in(cls.__pydantic_core_schema__)
+
+
+def dicts_in(part: Any) -> Iterator[dict[str, Any]]:
+    """Yield all dicts in a part of a core schema."""
+    pending = [part]
     while pending:
         schema = pending.pop()
         if isinstance(schema, dict):
@@ -116,32 +129,24 @@ def new_model(cls: Any, fields: dict[str, Any], extra: object, given: set[str]) 
 def _lenient_validator(cls: Any, refusals: Any = _REFUSALS) -> Any:
     from pydantic_core import SchemaValidator
 
-    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, refusals))
+    return SchemaValidator(lenient_schema(cls.__pydantic_core_schema__, refusals))
 
 
-@functools.lru_cache(maxsize=256)
-def checking_validator(cls: Any) -> Any:
-    """Return a validator for a model's own output, which skips checks of raw input and of time."""
-    from pydantic_core import SchemaValidator
-
-    return SchemaValidator(_lenient(cls.__pydantic_core_schema__, Exception, keeps_checks=True))
-
-
-def _lenient(schema: Any, refusals: Any, keeps_checks: bool = False) -> Any:
+def lenient_schema(schema: Any, refusals: Any, keeps_checks: bool = False) -> Any:
     """Return a core schema without constraints, whose validators let a refused value pass.
 
     `refusals` are the exceptions by which `after` validators and `model_post_init` refuse.
     """
     if isinstance(schema, list | tuple):
-        return type(schema)(_lenient(each, refusals, keeps_checks) for each in schema)
+        return type(schema)(lenient_schema(each, refusals, keeps_checks) for each in schema)
     if not isinstance(schema, dict):
         return schema
     if not isinstance(kind := schema.get("type"), str):
-        return {key: _lenient(each, refusals, keeps_checks) for key, each in schema.items()}
+        return {key: lenient_schema(each, refusals, keeps_checks) for key, each in schema.items()}
     made = {
-        key: each if key in _NOT_SCHEMAS else _lenient(each, refusals, keeps_checks)
+        key: each if key in NOT_SCHEMAS else lenient_schema(each, refusals, keeps_checks)
         for key, each in schema.items()
-        if key not in (("now_op",) if keeps_checks else _CONSTRAINTS)
+        if key not in (("now_op",) if keeps_checks else CONSTRAINTS)
     }
     last = "function-plain" if keeps_checks else "function-after"
     if kind in ("function-before", "function-wrap", last):
@@ -152,16 +157,17 @@ def _lenient(schema: Any, refusals: Any, keeps_checks: bool = False) -> Any:
         made["function"]["function"] = functools.partial(_label_refusal, function)
     if keeps_checks and kind == "function-after" and made["schema"]["type"] in _INPUTS:
         inputs = _INPUTS[made["schema"]["type"]]
-        return _around(made, "function-wrap", functools.partial(_unless_converted, inputs))
+        return around(made, "function-wrap", functools.partial(_unless_converted, inputs))
     if kind != "model":
         return made
     # Pydantic would use the validator that the class has, so a stand-in takes the attributes.
     finish = functools.partial(_from_stand_in, made["cls"], made.pop("post_init", None), refusals)
     made |= {"cls": _StandIn, "custom_init": False}
-    return _around(made, "function-after", finish)
+    return around(made, "function-after", finish)
 
 
-def _around(schema: dict[str, Any], kind: str, function: object) -> dict[str, Any]:
+def around(schema: dict[str, Any], kind: str, function: object) -> dict[str, Any]:
+    """Return a core schema within a validator function, which takes over its reference."""
     outer = {"type": kind} | ({"ref": schema.pop("ref")} if "ref" in schema else {})
     return outer | {"schema": schema, "function": {"type": "no-info", "function": function}}
 

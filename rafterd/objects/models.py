@@ -53,10 +53,13 @@ class NoImage(TypeError):
     """A value has a type that only the model's own serializers know."""
 
 
-def encode_model(model: Any, *, is_compact: bool = False, notes: object = "model") -> object:
+def encode_model(
+    model: Any, *, is_compact: bool = False, notes: object = "model", needs_image: bool = False
+) -> object:
     """Return what stands for a model in msgpack. Raises TypeError and ValueError.
 
-    `notes` take the place of the image's tag, which 0.6.0 skips.
+    `notes` take the place of the image's tag, which 0.6.0 skips. With `needs_image`, a model that
+    has none gets an image of the notes alone, which 0.6.0 refuses.
     """
     if not hasattr(model, "model_dump_json"):
         raise TypeError(f"a {type(model).__name__} cannot be encoded")
@@ -65,7 +68,9 @@ def encode_model(model: Any, *, is_compact: bool = False, notes: object = "model
     try:
         image = msgspec.msgpack.encode((notes, *_pack(model)[1:]))
     except NoImage:
-        return closest_json(model)
+        if not needs_image:
+            return closest_json(model)
+        image = msgspec.msgpack.encode((notes,))
     if not is_compact:
         with contextlib.suppress(ValueError):  # such as for bytes that are not UTF-8
             text = to_json(model).encode()
@@ -361,9 +366,10 @@ class ImageReader:
             values[name] = _default(fields[name].info, values)
         own = {name: values.pop(name) for name in fields}
         made = new_model(cls, own, values if policy == "allow" else None, given)
-        return self._with_private(made, private)
+        return self.with_private(made, private)
 
-    def _with_private(self, model: Any, packed: dict[str, Any]) -> Any:
+    def with_private(self, model: Any, packed: dict[str, Any]) -> Any:
+        """Give a model its private attributes, and the defaults of those that are not packed."""
         names = type(model).__private_attributes__
         if not names:
             return model

@@ -6,26 +6,40 @@ key of that JSON, a tab if the field was not set.
 If JSON would lose something, the model has the exact form of `models`, which clients with 0.6.0
 need. Its *notes* have the JSON to validate, and the *patches* that restore the rest. If that JSON
 is the one before the image, they have only its trailing whitespace.
+
+The JSON of a model with validators ends with a stamp of `model_stamps`. A reader with the same
+stamp does not run them. It also applies the *pins*: patches for the single values outside the JSON,
+which other readers leave to their own code.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 from collections.abc import Iterable, Iterator
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
 from typing import Any, Final, NamedTuple
+from uuid import UUID
 
 from msgspec.msgpack import decode, encode
 
-from rafterd.objects.model_checks import MASK, checked_input, input_key, is_due_to_edit
+from rafterd.objects.model_checks import MASK, checked_input, is_due_to_edit
 from rafterd.objects.model_json import (
     ATOMS,
     from_json,
     from_stored_json,
+    input_key,
     key_of,
     objects_in,
+    schemas_in,
     to_json,
+    with_plain_zones,
 )
+from rafterd.objects.model_skipping import Kept, Runs, has_one_reading, reading_validator
+from rafterd.objects.model_stamps import stamps_of
 from rafterd.objects.models import (
     ImageReader,
     NoImage,
@@ -38,10 +52,13 @@ from rafterd.objects.models import (
     open_form,
     other_field,
 )
-from rafterd.objects.records import per_class
+from rafterd.objects.records import attributes_of, is_record, per_class
 
 _GIVEN: Final = "__pydantic_fields_set__"
 _ABSENT: Final = object()
+_PIN: Final = ["", ""]
+"""The first step in the path of a pin. No model has that attribute, so 0.7.0 skips the pin."""
+_SINGLE_VALUES: Final = (int, float, str, bytes, date, time, timedelta, Decimal, UUID, Enum)
 
 
 class _Patch(NamedTuple):
@@ -51,6 +68,15 @@ class _Patch(NamedTuple):
     signature: int
     keeps_value: bool
     """Whether validation gives an unequal value, and not only another type or time zone."""
+
+
+class _Checked(NamedTuple):
+    text: str
+    patches: list[_Patch]
+    twin: Any
+    """What validating the text and applying the patches gives."""
+    is_plain: bool
+    """Whether the text will do without the exact form."""
 
 
 class _GivenOfRead(set[str]):
@@ -80,24 +106,120 @@ def store_model(model: Any) -> object:
 
     Raises ValueError if it is invalid, and was not so when it was read.
     """
-    cls, errors, patches = type(model), list[Any](), list[_Patch]()
-    form: object = None
+    checked = _check(model)
     with contextlib.suppress(Exception):  # a validator may raise anything for its own output
+        if checked and stamps_of(type(model)):
+            form = _stamped(checked, [Runs.NOTHING])
+            if not form and not _is_same(model, checked.twin, trusts_code=True):
+                checked = _check(checked.twin) or checked  # its JSON needs no conversion
+            if form := form or _stamped(checked, Runs):
+                return form
+    return checked and _form(checked, "", [])
+
+
+def _check(model: Any) -> _Checked | None:
+    """Return what makes a model again through all its validators. Raises as `store_model`."""
+    cls, errors, kept, checked = type(model), list[Any](), Kept(), None
+    with contextlib.suppress(Exception):
         text = _marked(model, to_json(model, warnings=False))
-        if MASK not in text and not any(_patches(model, _validated(cls, text), [])):
-            return text
+        if MASK not in text and not any(_patches(model, twin := _validated(cls, text), [])):
+            return _Checked(text, [], twin, True)
     with contextlib.suppress(Exception):
         text, errors = checked_input(model)
         text = _marked(model, text)
         twin = _validated(cls, text, was_valid=True)
         patches = [*_patches(model, twin, [])]
-        if not patches and _is_enough(model, text):
-            form = text
-        elif not any(_patches(model, _patched(twin, patches), [], is_patched=True)):
-            exact = _with_notes(twin, text, patches)
-            form = None if isinstance(exact, str) else exact
-    _refuse(model, errors, patches)
-    return form
+        if kept := _kept(patches):
+            errors = checked_input(model, kept)[1]
+        if not any(_patches(model, _patched(twin, patches), [], is_patched=True)):
+            checked = _Checked(text, patches, twin, not patches and _is_enough(model, text))
+    _refuse(model, errors, kept)
+    return checked
+
+
+def _form(checked: _Checked, stamp: str, pins: list[_Patch]) -> object:
+    if checked.is_plain and not pins:
+        return checked.text + stamp
+    with contextlib.suppress(Exception):
+        exact = _with_notes(checked.twin, checked.text + stamp, checked.patches + pins)
+        return None if isinstance(exact, str) else exact
+    return None
+
+
+def _stamped(checked: _Checked, choices: Iterable[Runs]) -> object:
+    """Return the form whose reader runs the least code and still gets the twin, or None."""
+    cls = type(checked.twin)
+    patched = [each.path for each in checked.patches]
+    found = _pins(checked.twin, [_PIN]) if _has_hidden(cls) else ()
+    pins = [each for each in found if each.path[1:] not in patched]
+    if pins and _form(checked, "", pins) is None:  # the model has something like a lock
+        pins = []
+    for runs in choices:
+        with contextlib.suppress(Exception):
+            model = _read(cls, checked.text, checked.patches + pins, runs)
+            if _is_same(checked.twin, model, trusts_code=runs is not Runs.NOTHING):
+                return _form(checked, stamps_of(cls)[runs], pins)
+    return None
+
+
+@per_class
+def _has_hidden(cls: Any) -> bool:
+    """Tell whether a model, or one within it, has private or excluded attributes."""
+    return any(
+        each.get("serialization_exclude") or getattr(each.get("cls"), "__private_attributes__", ())
+        for each in schemas_in(cls)
+    )
+
+
+def _pins(value: Any, path: list[Any]) -> Iterator[_Patch]:
+    """Yield a patch for each private or excluded attribute with a single value of its own."""
+    cls = type(value)
+    if cls in (list, tuple, dict):
+        for at, each in enumerate(_items(value)):
+            yield from () if type(each) in ATOMS else _pins(each, [*path, at])
+    for name, each in _all_attributes(value).items() if is_model(cls) else ():
+        field = fields_of(cls).get(name)
+        info = field.info if field else cls.__private_attributes__.get(name)
+        place = [*path, [name, input_key(name, info) if field else name]]
+        if field and not info.exclude:
+            yield from _pins(each, place)
+        elif info and isinstance(each, _SINGLE_VALUES) and not is_exactly(each, info.default):
+            field = field or other_field(cls)
+            with contextlib.suppress(NoImage):
+                yield _Patch(place, decode(encode(field.pack(each))), field.signature, False)
+
+
+def _is_same(value: Any, other: Any, *, trusts_code: bool) -> bool:
+    """Tell whether two values have the same types and attributes throughout.
+
+    With `trusts_code`, an object that equals only itself, such as a lock, needs only its type.
+    """
+    cls: Any = type(value)
+    if cls is not type(other):
+        return False
+    if cls in ATOMS and value == other:
+        return True
+    if is_model(cls) or is_record(cls):
+        own, found = _state(value), _state(other)
+        if own.keys() != found.keys():
+            return False
+        value, other = [*own.values()], [found[name] for name in own]
+    elif isinstance(value, dict):
+        value, other = [*value.items()], [*other.items()]
+    elif isinstance(value, set | frozenset):
+        value, other = sorted(value, key=repr), sorted(other, key=repr)
+    elif not isinstance(value, list | tuple):
+        return is_exactly(value, other) or (trusts_code and cls.__eq__ is vars(object)["__eq__"])
+    return len(value) == len(other) and all(
+        _is_same(*pair, trusts_code=trusts_code) for pair in zip(value, other, strict=True)
+    )
+
+
+def _state(record: Any) -> dict[str, Any]:
+    if not is_model(type(record)):
+        return attributes_of(record)
+    others = (record.model_extra or {}) | (getattr(record, "__pydantic_private__", None) or {})
+    return {**vars(record), **others, _GIVEN: ",".join(sorted(record.model_fields_set))}
 
 
 def _is_enough(model: Any, text: str) -> bool:
@@ -119,21 +241,23 @@ def _with_notes(model: Any, text: str, patches: list[_Patch]) -> object:
     with contextlib.suppress(ValueError):
         if text.rstrip() == (own := to_json(model, warnings=False)):
             text = text.removeprefix(own)
-    return encode_model(model, notes=(text, patches))
+    return encode_model(model, notes=(text, patches), needs_image=bool(_kept(patches)))
 
 
-def _refuse(model: Any, errors: list[Any], patches: list[_Patch]) -> None:
-    """Raise the first error that is new, and is not due to a validator that has run twice."""
-    changed = {each.path[-1][1] for each in patches if each.keeps_value}
+def _refuse(model: Any, errors: list[Any], kept: Kept) -> None:
+    """Raise the first error that an edit has caused."""
     read, read_errors = None, []
     if errors and isinstance(given := model.model_fields_set, _GivenOfRead):
         with contextlib.suppress(ValueError):  # `model_construct` may pass it to another class
-            read_errors = checked_input(read := load_model(type(model), given.form))[1]
+            read_errors = checked_input(read := load_model(type(model), given.form), kept)[1]
     for each in errors:
-        is_repeated = changed.intersection(each["loc"]) if each["loc"] else changed
-        if not is_repeated and is_due_to_edit(each, model, read, read_errors):
+        if is_due_to_edit(each, model, read, read_errors):
             place = ".".join(map(str, [type(model).__name__, *each["loc"]]))
             raise ValueError(f"{place}: {each['msg']}")
+
+
+def _kept(patches: list[Any]) -> Kept:
+    return Kept((path[-1][1], signature) for path, _, signature, is_kept in patches if is_kept)
 
 
 def _marked(model: Any, text: str) -> str:
@@ -243,21 +367,33 @@ def load_model(cls: Any, form: Any) -> Any:
     if image and isinstance(image[0], list):
         (noted, patches), image = image[0], None
         text = noted if noted.strip() else text + noted
-    try:
-        valid = _validated(cls, text)
-    except Exception:  # noqa: BLE001 - a validator may raise anything for its own output
-        valid = None
-    if image:
-        model = _from_image(cls, form, text, valid)
-    else:
-        model = _patched(_validated(cls, text, was_valid=True) if valid is None else valid, patches)
+    model = _from_image(cls, form, text) if image else _from_text(cls, text, patches)
     object.__setattr__(model, _GIVEN, _GivenOfRead(model.model_fields_set, form))
     return model
 
 
+def _from_text(cls: Any, text: str, patches: list[Any]) -> Any:
+    with contextlib.suppress(Exception):  # a field has another type, which code may convert
+        runs = next((each for each, stamp in stamps_of(cls).items() if text.endswith(stamp)), None)
+        if runs or (_kept(patches) and has_one_reading(cls)):
+            return _read(cls, text, patches, runs)
+    return _patched(_validated(cls, text, was_valid=True), patches)
+
+
+def _read(cls: Any, text: str, patches: list[Any], runs: Runs | None) -> Any:
+    """Read a model without the code whose results it has. None stands for another stamp."""
+    model = reading_validator(cls, runs, _kept(patches)).validate_json(text)
+    pins = [(path[1:], *rest) for path, *rest in patches if runs and path[0] == _PIN]
+    return _patched(_with_marks(with_plain_zones(model), text), patches + pins)
+
+
 def _validated(cls: Any, text: str, *, was_valid: bool = False) -> Any:
     model = from_stored_json(cls, text) if was_valid else from_json(cls, text, was_valid=False)
-    if marks := text[len(text.rstrip()) :]:
+    return _with_marks(model, text)
+
+
+def _with_marks(model: Any, text: str) -> Any:
+    if "\t" in (marks := text[len(text.rstrip()) :]):
         for at, each, name in _numbered(model, text):
             if marks[at : at + 1] == "\t":
                 each.model_fields_set.discard(name)
@@ -299,23 +435,34 @@ def _name(model: Any, name: str, key: str) -> str:
     return next((each for each, field in fields if input_key(each, field.info) == key), name)
 
 
-def _from_image(cls: Any, form: Any, text: str, valid: Any) -> Any:
-    """Read an exact form without notes. Only its JSON, read as `valid`, follows aliases."""
+def _from_image(cls: Any, form: Any, text: str) -> Any:
+    """Read an exact form without notes. Its JSON is validated only in order to follow aliases."""
+
+    @functools.cache
+    def valid() -> Any:
+        with contextlib.suppress(Exception):  # a validator may raise anything for its own output
+            return _validated(cls, text)
+        return None
+
+    @functools.cache
+    def twins() -> dict[int, Any]:
+        return {id(found): each for each, found in objects_in(valid(), data)}
+
     try:
         model = decode_model(cls, form)
     except ValueError:
-        if valid is None or MASK in text:
+        if valid() is None or MASK in text:
             raise
-        return valid
-    data = None if valid is None else json.loads(text)
-    twins = {id(found): each for each, found in objects_in(valid, data)}
+        return valid()
+    data = json.loads(text) if text else None
     for each, found in objects_in(model, data):
-        twin = twins.get(id(found))
-        for name, field in fields_of(type(each)).items() if type(twin) is type(each) else ():
+        for name, field in fields_of(type(each)).items():
             key = key_of(name, field.info)
             if key != name and key in found and name not in each.model_fields_set:
                 own = each.model_dump(mode="json", by_alias=True, include={name}, warnings=False)
-                if own.get(key) != found[key] and MASK not in str(found[key]):
+                is_other = own.get(key) != found[key] and MASK not in str(found[key])
+                twin: Any = twins().get(id(found)) if is_other else None
+                if type(twin) is type(each):
                     vars(each)[name] = getattr(twin, name)
                     each.model_fields_set.add(name)
     return model

@@ -26,6 +26,7 @@ from pydantic import (
     PlainSerializer,
     PrivateAttr,
     SecretStr,
+    WrapValidator,
     create_model,
     model_validator,
 )
@@ -328,6 +329,70 @@ def test_what_a_validator_has_made_can_be_written_back_and_patched_in(kind, valu
     assert stored(stored(cls()).model_copy(update={"more": made.more})) == made
     with pytest.raises(InvalidArgument, match="balanceCents"):
         stored(made.model_copy(update={"balance": -1}))
+
+
+def in_cents(number):
+    return round(number, 2)
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "invalid"),
+    [
+        (Annotated[float, Field(ge=0), AfterValidator(in_cents)], 10, -69.4001),
+        (Annotated[float, Field(ge=0), AfterValidator(in_cents)], 0, -0.111),
+        (Annotated[Decimal, Field(ge=0), AfterValidator(in_cents)], 10, Decimal("-1.001")),
+        (Annotated[float, Field(ge=0), BeforeValidator(in_cents)], 10, -69.4001),
+        (Annotated[float, Field(ge=0), WrapValidator(lambda n, f: in_cents(f(n)))], 10, -0.111),
+        (Annotated[float, AfterValidator(in_cents), Field(ge=0)], 10, -69.4001),
+        (Annotated[int, Field(ge=0), BeforeValidator(abs)], 10, -5),
+        (Annotated[int, AfterValidator(abs), Field(ge=0)], 10, -5),
+        (Annotated[list[int], Field(max_length=2), AfterValidator(sorted)], [1], [3, 2, 1]),
+        (Annotated[list[int], Field(max_length=2), AfterValidator(sorted)], [], [3, 2, 1]),
+    ],
+)
+def test_a_field_that_its_validator_would_change_is_checked_too(kind, valid, invalid):
+    wallet = create_model("Wallet", content=(kind, ...))
+    found = stored(create_model("Owner", wallets=(list[wallet], ...))(wallets=[{"content": valid}]))
+    found.wallets[0].content = invalid
+    with pytest.raises(InvalidArgument, match=r"wallets\.0\.content"):
+        stored(found)
+
+
+def test_a_validator_that_stamps_a_model_does_not_excuse_it_from_another():
+    class Stamped(Span):
+        version: UUID | None = None
+
+        @model_validator(mode="after")
+        def stamp(self):
+            self.version = uuid4()
+            return self
+
+    with pytest.raises(InvalidArgument, match="ends too early"):
+        stored(stored(Stamped()).model_copy(update={"first": 1}))
+
+
+class InCents(BaseModel):
+    more: int = Field(le=1000)
+
+    @model_validator(mode="before")
+    @classmethod
+    def convert(cls, data):
+        return {"more": 100 * data["more"]}
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        Annotated[int, Field(le=1000), BeforeValidator(lambda n: 100 * n)],
+        Annotated[int, AfterValidator(lambda n: 100 * n), Field(le=1000)],
+        None,
+    ],
+)
+def test_a_constraint_is_checked_on_the_written_value_and_not_on_one_converted_twice(kind):
+    found = stored((create_model("Price", more=(kind, ...)) if kind else InCents)(more=5))
+    assert stored(found.model_copy(update={"more": 1000})).more == 1000
+    with pytest.raises(InvalidArgument, match="more"):
+        stored(found.model_copy(update={"more": 1001}))
 
 
 class Payment(Account):
