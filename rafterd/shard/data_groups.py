@@ -168,11 +168,8 @@ class DataGroups:
             if group not in self.host.services:
                 self.host.router.set_members(group, self.places.holders(group))
 
-    def forget(self, replica: Replica) -> None:
-        """Free the keys and clear the state of a removed replica."""
-        group, machine = replica.group, replica.machine
-        assert isinstance(machine, KeyValueMachine), "it is of a data group"
-        replica.call_between_entries(machine.discard)
+    def forget(self, group: int) -> None:
+        """Clear the state of a removed replica."""
         self._watches.pop(group, None)
         words = self.shared.group_words(group)
         for word in range(len(words)):

@@ -544,7 +544,7 @@ class ShardServices:
         if replica.group == SYSTEM_GROUP:
             self._map.stop_system_group()
         else:
-            self._data_groups.forget(replica)
+            self._data_groups.forget(replica.group)
 
     def show_life(self) -> None:
         """Show the supervisor that this shard is alive during a long start."""

@@ -170,6 +170,11 @@ class KeyValueMachine(MachineState):
         """Start from nothing: the log and the snapshot under it are the only copy on disk."""
         return 0
 
+    def discard(self) -> None:
+        """See `MachineState`. An entry within which `update` has stopped is given up."""
+        self._suspended = None
+        super().discard()
+
     def update(self, updates: list[Update]) -> list[object]:
         """Apply entries in order; for each, return the list of its batches' `BatchOutcome`.
 

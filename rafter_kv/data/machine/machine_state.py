@@ -487,9 +487,9 @@ class MachineState(KeyedMachine):
         """Do nothing: the process is exiting, and freeing millions of keys is slow."""
 
     def discard(self) -> None:
-        """Free the state incrementally, after its replica is removed.
+        """Free the state incrementally, after its replica has stopped. Idempotent.
 
-        Call it between entries, and nothing afterwards. A snapshot in progress stays valid.
+        Call it between entries, and nothing else afterwards. A snapshot in progress stays valid.
         """
         self._databases.discard()
         self.run_read_only = None

@@ -17,6 +17,7 @@ from rafter_core.sessions.served_machine import ServedMachine
 from rafter_storage.errors import CorruptionError, StorageError
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.engine.discarding import discard, discard_machine_of
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.replica import Replica, ReplicaListener
 from rafterd.multiraft.host.events import (
@@ -185,15 +186,21 @@ class Groups:
         words = self._shared.group_words(group)
         words[GroupCounter.STATE] = GroupState.STARTING
         surroundings = self.surroundings
+        unused: list[Machine] = []
+
+        def make_candidate() -> Machine:
+            unused.append(make_machine())
+            return unused[-1]
+
         try:
-            return make_replica(
+            recovered = make_replica(
                 surroundings.config,
                 group,
                 initial,
                 own_id=own_id or self._node,
                 store=surroundings.store,
                 snapshot_store=self.snapshot_store,
-                make_machine=make_machine,
+                make_machine=make_candidate,
                 words=words,
                 on_leader=self._leader_changed,
                 progress=self.owner.show_life,
@@ -202,6 +209,12 @@ class Groups:
         except Unservable:
             words[GroupCounter.STATE] = GroupState.DAMAGED
             raise
+        else:
+            unused.pop()
+            return recovered
+        finally:
+            for machine in unused:  # one for each snapshot that has failed
+                discard(machine)
 
     def _begin(
         self,
@@ -228,7 +241,7 @@ class Groups:
         """Close the machine of a replica whose opening was cancelled."""
         del self._opening[group]
         if not recovering.cancelled() and recovering.exception() is None:
-            _close_machine(recovering.result().replica)
+            _drop_machine(recovering.result().replica)
 
     # Watching ---------------------------------------------------------------------------------
 
@@ -306,7 +319,7 @@ class Groups:
     def condemned(self, replica: Replica, error: CorruptionError) -> None:
         """Send no more commands to a replica that the engine has put out of service."""
         self._forget(replica.group)
-        _close_machine(replica)
+        _drop_machine(replica)
         self._stopped(replica.group, str(error))
 
     def _stopped(self, group: int, reason: str) -> None:
@@ -345,7 +358,7 @@ class Groups:
             self.engine.release(replica)
             while self.engine.is_writing and not self._is_ended:  # noqa: ASYNC110 - rare
                 await asyncio.sleep(WRITE_SECONDS)
-            _close_machine(replica)
+            _drop_machine(replica)
         finally:
             del self._closing[group]
 
@@ -378,6 +391,12 @@ class Groups:
             await asyncio.wait(pending)
         for replica in self.engine.replicas.values():
             _close_machine(replica)
+
+
+def _drop_machine(replica: Replica) -> None:
+    """Close and free the state machine of a replica that its process outlives."""
+    _close_machine(replica)
+    discard_machine_of(replica)
 
 
 def _close_machine(replica: Replica) -> None:

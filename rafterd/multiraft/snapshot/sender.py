@@ -31,6 +31,7 @@ from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Run, Sink, SinkError, Source
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.multiraft.counters import Counter
+from rafterd.multiraft.engine.discarding import discard_machine_of
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import Buggify, SnapshotHandler, never
 from rafterd.multiraft.engine.raft_sender import ShardCounts
@@ -280,6 +281,8 @@ class SnapshotSender(SnapshotHandler):
             is_there = await self._recover(replica, reader)
         finally:
             reader.close()
+        if replica.is_condemned:  # the machine may have got its new state after it was freed
+            discard_machine_of(replica)
         if is_there:
             self.engine.snapshot_installed(replica, log_position(info))
             change = GroupChange(

@@ -262,6 +262,17 @@ def test_a_state_that_is_replaced_refused_or_discarded_is_freed_without_the_coll
         assert key_spaces() == 0
 
 
+def test_a_state_that_is_discarded_within_an_entry_is_freed_too() -> None:
+    with uncollected():
+        machine, log = KeyValueMachine(), Log()
+        machine.may_stop, machine.slices = True, slices_late_after(1)
+        assert machine.update([log.entry(1, log.batch(*[b"INCR k"] * 100))]) == []
+        machine.discard()
+        machine.discard()
+        del machine
+        assert key_spaces() == 0
+
+
 def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None:
     machine, parts = KeyValueMachine(), list[Sized]()
     machine.free_with(parts.extend)
