@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from tests.mutants.mutant import Judge, Mutant, Script, Sim
 from tests.mutants.patching import changed
-from tests.sim.campaign import run_seed, run_seeds
+from tests.sim.campaign import headline, run_seed, run_seeds
 from tests.sim.plans import make_plan
 
 ROOT = Path(__file__).parents[2]
@@ -71,14 +71,8 @@ def run_simulations(judge: Sim, first: int, count: int, processes: int) -> Verdi
     runs = run_seeds(seeds, processes, run)
     for number, done in enumerate(runs, 1):
         if done.violation and _OVERLOAD not in done.violation:
-            return Verdict(_summary(done.violation), "simulation", number, done.seed)
+            return Verdict(headline(done.violation), "simulation", number, done.seed)
     return Verdict("", "simulation", count)
-
-
-def _summary(violation: str) -> str:
-    """Return the line of a violation that says most."""
-    first, *rest = violation.strip().splitlines()
-    return rest[-1] if first.startswith("Traceback") and rest else first
 
 
 def fitting_seeds(judge: Sim, first: int) -> Iterator[int]:

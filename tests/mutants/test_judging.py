@@ -12,7 +12,7 @@ from tests.mutants import judging
 from tests.mutants.judging import JudgeFailed, Verdict, acquit, fitting_seeds, judge, run_script
 from tests.mutants.mutant import Script, Sim
 from tests.mutants.registry import MUTANTS
-from tests.sim.campaign import Run
+from tests.sim.campaign import Run, headline
 from tests.sim.plans import Plan, make_plan
 
 SEEDS_MAX = 10
@@ -65,7 +65,7 @@ def test_seeds_are_those_whose_plan_has_the_faults_and_fits() -> None:
     ],
 )
 def test_a_finding_is_reported_in_one_line(violation: str, seen: str) -> None:
-    assert judging._summary(violation) == seen
+    assert headline(violation) == seen
 
 
 def test_a_verdict_counts_the_seeds_to_the_first_violation(

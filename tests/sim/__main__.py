@@ -31,11 +31,15 @@ from tests.sim.plans import (
 )
 from tests.sim.simulation import Simulation
 
+PROGRESS_SEEDS = 50
+
 
 @click.command()
 @click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
 @click.option("--from", "first", default=1, show_default=True, help="The first of them.")
-@click.option("--processes", default=os.cpu_count() or 1, help="How many run side by side.")
+@click.option(
+    "--processes", type=click.IntRange(1), default=os.cpu_count() or 1, help="How many run at once."
+)
 @click.option("--seed", type=int, help="Run this one alone.")
 @click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as in CI.")
 @click.option("--small", "is_small", is_flag=True, help="With few processes and groups.")
@@ -96,12 +100,15 @@ def main(
     change = functools.partial(changed, changes=[each for each, is_wanted in wanted if is_wanted])
     if seed is not None:
         sys.exit(run_one(seed, change, trace, history))
+    click.echo(f"seeds {first} to {first + seeds - 1}")
     summary = Summary()
     run_one_seed = functools.partial(run_seed, change=change)
     for run in run_seeds(range(first, first + seeds), processes, run_one_seed):
         summary.add(run)
         if run.violation:
             report(run)
+        if summary.runs % PROGRESS_SEEDS == 0:
+            click.echo(f"up to seed {run.seed}: {len(summary.violated)} violations")
     for line in summary.lines():
         click.echo(line)
     if migrations and not (summary.tally[COMMITTED] and summary.tally[REROUTED]):

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import faulthandler
 import itertools
 import multiprocessing
+import signal
 import time
+import traceback
 from collections import Counter as Tally
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
+from multiprocessing.connection import Connection, wait
+from multiprocessing.process import BaseProcess
 from typing import NamedTuple
 
 from tests.sim.backups import RESTORED
@@ -27,8 +33,9 @@ from tests.sim.steps import STEPS
 from tests.sim.transactors import EXECUTED
 
 RAREST_SHOWN = 5
-SEEDS_PER_PROCESS = 20
-"""Compiled, a run leaves megabytes behind that only the end of its process frees."""
+CPU_SECONDS_MAX: float = 1800
+"""A run that takes longer is in an endless loop."""
+_STDERR = 2
 PAIRS = frozenset(" + ".join(pair) for pair in itertools.combinations(sorted(KINDS), 2))
 STRUCK = frozenset(f"{kind} while {step}" for kind in KINDS for step in STEPS)
 """Each kind of fault during each step of a cluster that changes."""
@@ -69,15 +76,65 @@ def run_seed(
 def run_seeds(
     seeds: Iterable[int], processes: int, run: Callable[[int], Run] = run_seed
 ) -> Iterator[Run]:
-    """Run seeds in several processes; yields in their order."""
-    if processes == 1:
-        yield from map(run, seeds)
-        return
+    """Run seeds, so many at a time; yields in their order.
+
+    Each has its own process, so that it runs as it does when replayed, and frees its memory. The
+    death of that process is a violation.
+    """
     # Forked: what was patched for a mutant is patched there too.
-    with multiprocessing.get_context("fork").Pool(
-        processes, maxtasksperchild=SEEDS_PER_PROCESS
-    ) as pool:
-        yield from pool.imap(run, seeds)
+    context, left = multiprocessing.get_context("fork"), iter(seeds)
+    running: dict[Connection, tuple[int, BaseProcess]] = {}
+    order: deque[Connection] = deque()
+    ended: dict[Connection, Run] = {}
+    try:
+        while True:
+            for seed in itertools.islice(left, processes - len(running)):
+                reader, writer = context.Pipe(duplex=False)
+                with writer:
+                    process = context.Process(target=_run_alone, args=(run, seed, writer))
+                    process.start()
+                running[reader] = seed, process
+                order.append(reader)
+            if not running:
+                return
+            ready = wait([*running])
+            for reader in [each for each in running if each in ready]:
+                ended[reader] = _take_run(reader, *running[reader])
+                del running[reader]
+            while order and order[0] in ended:
+                yield ended.pop(order.popleft())
+    finally:
+        for reader, (_, child) in running.items():
+            child.kill()
+            child.join()
+            reader.close()
+
+
+def _run_alone(run: Callable[[int], Run], seed: int, writer: Connection) -> None:
+    faulthandler.enable(_STDERR)
+    faulthandler.register(signal.SIGPROF, _STDERR, chain=True)
+    signal.setitimer(signal.ITIMER_PROF, CPU_SECONDS_MAX)
+    try:
+        writer.send(run(seed))
+    except Exception:  # noqa: BLE001 - of the simulator itself
+        writer.send(_unfinished(seed, traceback.format_exc()))
+
+
+def _take_run(reader: Connection, seed: int, process: BaseProcess) -> Run:
+    try:
+        with reader:
+            run: Run = reader.recv()
+    except (EOFError, OSError):
+        process.join()
+        if process.exitcode == -signal.SIGPROF:
+            return _unfinished(seed, f"it does not end within {CPU_SECONDS_MAX} s of CPU")
+        return _unfinished(seed, f"its process has died with status {process.exitcode}")
+    process.join()
+    return run
+
+
+def _unfinished(seed: int, violation: str) -> Run:
+    return Run(seed, "unfinished", violation, "", 0, Tally(), 0.0)
 
 
 @dataclass
@@ -146,4 +203,12 @@ class Summary:
         yield (
             f"{self.operations} operations in {self.cpu_seconds:.0f} s of CPU, {speed:.0f} a second"
         )
+        for run in self.violated:
+            yield f"seed {run.seed} failed: {headline(run.violation)}"
         yield f"{self.runs} seeds, {len(self.violated)} violations"
+
+
+def headline(violation: str) -> str:
+    """Return the line of a violation that says most."""
+    first, *rest = violation.strip().splitlines()
+    return rest[-1] if first.startswith("Traceback") and rest else first

@@ -217,10 +217,11 @@ class Cluster:
             self._compare_replicas()
         if migrator is not None:
             migrator.check_end()
-        self.check_garbage()
+        cycles = dropped_cycles()
         if backup is not None and backup.is_whole:
             self._restore(backup)
         self._check_history()
+        self._check_cycles(cycles)  # last, since the first violation hides the others
 
     def _await_start(self) -> None:
         """Wait until every shard takes all commands."""
@@ -698,7 +699,10 @@ class Cluster:
 
     def check_garbage(self) -> None:
         """Check that reference counts alone have freed all that the shards have dropped."""
-        if cycles := dropped_cycles():
+        self._check_cycles(dropped_cycles())
+
+    def _check_cycles(self, cycles: Tally[str]) -> None:
+        if cycles:
             lines = [f"{count} of {names}" for names, count in cycles.most_common()]
             self.world.violated("\n  ".join(["reference cycles were left as garbage:", *lines]))
 

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import multiprocessing
+import os
+import signal
 from collections import Counter as Tally
+from collections.abc import Callable
 
 import pytest
 from click.testing import CliRunner
 
 from tests.sim import __main__ as program
+from tests.sim import campaign, simulation
 from tests.sim.campaign import PAIRS, STRUCK, Run, Summary, run_seeds
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED
 from tests.sim.mover import MOVED
+from tests.sim.plans import quick, with_shape
 from tests.sim.steps import STEPS
 
 
@@ -24,6 +30,51 @@ def fake_run(seed: int) -> Run:
 @pytest.mark.parametrize("processes", [1, 2])
 def test_runs_come_in_the_order_of_their_seeds(processes: int) -> None:
     assert [run.seed for run in run_seeds(range(1, 9), processes, fake_run)] == [*range(1, 9)]
+
+
+def spin() -> None:
+    while True:
+        pass
+
+
+@pytest.mark.parametrize(
+    ("fail", "message"),
+    [
+        (lambda: 1 // 0, "ZeroDivisionError"),
+        (lambda: os.kill(os.getpid(), signal.SIGKILL), "died with status -9"),
+        (spin, "does not end"),
+    ],
+)
+def test_a_run_without_a_result_is_a_violation_of_its_seed_alone(
+    fail: Callable[[], object], message: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run(seed: int) -> Run:
+        if seed == 5:
+            fail()
+        return fake_run(seed)
+
+    monkeypatch.setattr(campaign, "CPU_SECONDS_MAX", 0.5 if fail is spin else 100)
+    before, failed, after = run_seeds([4, 5, 6], 2, run)
+    assert (before, failed.seed, after) == (fake_run(4), 5, fake_run(6))
+    assert message in failed.violation
+
+
+def test_a_campaign_that_is_given_up_leaves_no_process() -> None:
+    def run(seed: int) -> Run:
+        if seed > 1:
+            signal.pause()
+        return fake_run(seed)
+
+    others = multiprocessing.active_children()
+    assert next(run_seeds(range(1, 9), 3, run)).seed == 1
+    assert {*multiprocessing.active_children()} <= {*others}
+
+
+def test_a_reference_cycle_does_not_hide_a_wrong_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(simulation, "dropped_cycles", lambda: Tally(["KeySpace"]))
+    monkeypatch.setattr(simulation, "check_all", lambda _: ["a lost write"])
+    run = campaign.run_seed(14, lambda plan: quick(with_shape(plan, 1, 1)))
+    assert "a lost write" in run.violation
 
 
 def test_a_summary_counts_and_names_what_never_happened() -> None:
@@ -54,7 +105,9 @@ def test_a_violation_is_printed_with_the_command_that_replays_it(
     result = CliRunner().invoke(program.main, ["--seeds", "4", "--quick", "--nodes", "1"])
     assert result.exit_code == 1
     assert "again: python -m tests.sim --seed 3 --trace --quick --nodes 1\n" in result.output
-    assert result.output.splitlines()[-1] == "4 seeds, 1 violations"
+    first, *_, failed, last = result.output.splitlines()
+    assert first == "seeds 1 to 4"
+    assert (failed, last) == ("seed 3 failed: two leaders", "4 seeds, 1 violations")
     result = CliRunner().invoke(program.main, ["--seeds", "2"])
     assert (result.exit_code, result.output.splitlines()[-1]) == (0, "2 seeds, 0 violations")
 
