@@ -21,7 +21,11 @@ _NOT_INHERITED = ("ARGS", "MAKEFLAGS", "MAKELEVEL", "PYTEST_ADDOPTS", "RAFTER_CO
 
 
 class Step(NamedTuple):
-    """A shell command that must succeed."""
+    """A shell command that must succeed.
+
+    `{seed}` in it stands for a number that its name and inputs determine. So each version gets
+    fresh seeds, and repeating a failed step repeats the failure.
+    """
 
     name: str
     command: str
@@ -66,7 +70,8 @@ class Runner:
             return
         click.echo(f"== {step.name}")
         began, wanted, records = time.monotonic(), self._fingerprints(step), self._records(step)
-        whole, command = wanted.pop(WHOLE), step.command
+        whole = wanted.pop(WHOLE)
+        command = step.command.replace("{seed}", str(int(fingerprint(step.name, whole)[:10], 16)))
         if step.tests:
             pending = {
                 name: key for name, key in wanted.items() if records.get(name) != Record(key)

@@ -15,6 +15,10 @@ from tests.support.tools import find_tool
 
 BUILD = "RAFTER_COMPILE=1 RAFTER_PROFILE=1 make compile programs"
 UNIT_TESTS = ("tests/core/", "tests/kv/", "tests/transport/", "tests/daemon/", "tests/deploy/")
+SIM_OPTIONS = (
+    "migrations", "repairs", "searches", "filters", "readers", "checks", "moving-connections",
+)  # fmt: skip
+"""What the simulator does only on request."""
 
 
 def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
@@ -25,6 +29,10 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
     yield _tests("test-alone", "test-all", "-m alone", ("tests/bench/", "tests/cluster/"), BUILD)
     lowest = _tests("test-lowest", "test-lowest", "-n 3 -m 'not long'", UNIT_TESTS, "")
     yield lowest._replace(modules=("tests.lowest",))
+    for part in range(1, 5):
+        yield _simulations(f"sim-{part}", 250, "")
+    for option in SIM_OPTIONS:
+        yield _simulations(f"sim-{option}", 20, f"--{option}")
     for module in MODULES:
         command = _make("mutants", shlex.join(mutant.name for mutant in module.MUTANTS))
         yield Step(f"mutants-{module.__name__.rpartition('_')[2]}", command, Inputs.CODE_AND_TESTS)
@@ -60,6 +68,11 @@ def _make(target: str, arguments: str) -> str:
 
 def _tests(name: str, target: str, options: str, folders: tuple[str, ...], build: str) -> Step:
     return Step(name, _make(target, options + " {tests}"), tests=folders, build=build)
+
+
+def _simulations(name: str, seeds: int, options: str) -> Step:
+    command = _make(f"sim SEEDS={seeds} FROM={{seed}}", options)
+    return Step(name, command, modules=("tests.sim",), build=BUILD)
 
 
 def _distributions(pythons: Sequence[str]) -> Iterator[Step]:

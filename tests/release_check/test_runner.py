@@ -8,6 +8,7 @@ import pytest
 
 from tests.release_check.inputs import Inputs, Tree
 from tests.release_check.runner import RESULTS, Runner, State, Step
+from tests.release_check.steps import release_steps
 from tests.support.repository import ROOT
 
 
@@ -52,6 +53,25 @@ def test_a_failed_step_is_logged_and_repeated_and_stops_no_other(root):
     assert "cat: " in (root / RESULTS / "bad.log").read_text()
     (root / "build/repair").touch()
     assert check(root, *steps) == (True, "bad")
+
+
+def test_seeds_are_logged_and_differ_by_step_and_sources_but_not_by_attempt(root):
+    def seeds():
+        steps = [Step(name, "echo {seed} >> build/ran; false") for name in ("one", "two")]
+        return {*map(int, check(root, *steps)[1].split())}
+
+    first = seeds()
+    assert seeds() == first
+    (root / "product.py").write_text("VERSION = 2")
+    assert len(first | seeds()) == 4
+    log = (root / RESULTS / "one.log").read_text()
+    assert any(f"echo {seed}" in log for seed in first)
+
+
+def test_a_release_is_simulated_with_fresh_seeds():
+    commands = [each.command for each in release_steps([]) if each.name.startswith("sim-")]
+    assert commands
+    assert all(" FROM={seed} " in command for command in commands)
 
 
 def test_a_step_does_not_count_if_its_inputs_change_meanwhile(root):
