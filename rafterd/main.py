@@ -69,6 +69,7 @@ class _NodeGroup(PrintingGroup):
     """The command `rafterd` itself. It runs a node, so an OSError is not one of its output."""
 
     only_prints = False
+    host_advice = "The address of a node is --client-listen HOST:PORT."
 
 
 @click.group(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import sys
 from collections.abc import Iterator
 from typing import Any, Final, TextIO
@@ -17,6 +18,8 @@ from typing import Any, Final, TextIO
 import click
 
 EXIT_OUTPUT: Final = 1
+
+_SHORT_HELP: Final = re.compile(r"-h\w*")
 
 
 def printable(text: str) -> str:
@@ -88,6 +91,8 @@ class PrintingGroup(click.Group):
 
     only_prints = True
     """Whether its commands do nothing with files that could fail in the same way."""
+    host_advice = ""
+    """In the top group: what to type instead of `-h HOST`."""
 
     def make_context(
         self,
@@ -100,8 +105,47 @@ class PrintingGroup(click.Group):
         with _told_in_one_line():
             return super().make_context(info_name, args, parent, **extra)
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Refuse `-h HOST`, the habit of redis-cli, which would print help and report success."""
+        if self.host_advice and not ctx.resilient_parsing:
+            mistake = _help_with_value(ctx, args)
+            if mistake is not None:
+                text = f"{mistake}: -h prints help, and takes no value. {self.host_advice}"
+                raise click.UsageError(text, ctx)
+        return super().parse_args(ctx, args)
+
     def invoke(self, ctx: click.Context) -> object:
         if not self.only_prints:
             return super().invoke(ctx)
         with _told_in_one_line():
             return super().invoke(ctx)
+
+
+def _help_with_value(ctx: click.Context, args: list[str]) -> str | None:
+    """Return `-hWORD`, or `-h` and a later word that is no command, option or option's value."""
+    if not any(map(_SHORT_HELP.fullmatch, args)):
+        return None
+    command, with_value, has_help = ctx.command, _options_with_value(ctx.command), False
+    words = iter(args)
+    for word in words:
+        if word == "--" and not has_help:
+            break
+        if word in with_value:
+            next(words, None)
+        elif word == "-h":
+            has_help = True
+        elif _SHORT_HELP.fullmatch(word):
+            return word
+        elif isinstance(command, click.Group) and (inner := command.get_command(ctx, word)):
+            command = inner
+        elif has_help and not word.startswith("-"):
+            return f"-h {word}"
+    return None
+
+
+def _options_with_value(command: click.Command) -> set[str]:
+    """Return the names of the options that take a value, in a command and its subcommands."""
+    options = [each for each in command.params if isinstance(each, click.Option)]
+    names = {name for each in options if not (each.is_flag or each.count) for name in each.opts}
+    inner = command.commands.values() if isinstance(command, click.Group) else ()
+    return names.union(*map(_options_with_value, inner))

@@ -131,6 +131,10 @@ class _RafterGroup(PrintingGroup):
     """Turns the client's errors, raised in any command, into exit codes."""
 
     command_class = TextCommand
+    host_advice = (
+        "Name the server with --endpoints HOST:PORT, or put '--' before arguments that start "
+        "with '-'."
+    )
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return super().get_command(ctx, "put" if cmd_name == "set" else cmd_name)
