@@ -27,11 +27,13 @@ _ALIASES: Final = {
     b"allcommands": b"+@all",
     b"nocommands": b"-@all",
 }
-_WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
+_WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload", b"alldbs"))
+_DATABASE_LIMIT: Final = re.compile(rb"resetdbs|db=.*")
+"""Rules of Valkey. To ignore them would give a user access to the other databases."""
 _KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
 _PATTERN_RULES: Final = re.compile(rb"([~&])\S++(?: \1\S++)*+")
 _SELECTOR_RULE: Final = re.compile(
-    rb"[-+~%&].*(?<!\))|(all|reset)(keys|channels)|(all|no)commands", re.IGNORECASE
+    rb"([-+~%&]|db=).*(?<!\))|(all|reset)(keys|channels|dbs)|(all|no)commands", re.IGNORECASE
 )
 _ONLY_IN_REDIS: Final = re.compile(
     rb"cluster\|((add|del)slots(range)?|bumpepoch|failover|flushslots|forget|meet|replicate|reset"
@@ -42,6 +44,18 @@ _ONLY_IN_REDIS: Final = re.compile(
     rb"|@(bloom|cms|cuckoo|json|search|tdigest|timeseries|topk)"
 )
 """Rules about these are kept and have no effect. Any other unknown name may be a typo."""
+_NOT_KEPT: Final = re.compile(
+    rb"client\|(capa|import-source)|script\|show|commandlog(\|(get|help|len|reset))?|clusterscan"
+    rb"|cluster\|((cancel|get)slotmigrations|flushslot|migrateslots|migration|slot-stats|syncslots)"
+    rb"|hotkeys(\|(get|help|reset|start|stop))?|increx|trimslots"
+    rb"|v(add|card|dim|emb|[gs]etattr|info|ismember|links|randmember|range|rem|sim)"
+    rb"|ar(count|(del|get)(range)?|grep|info|insert|lastitems|len|m[gs]et|next|op|ring)"
+    rb"|ar(scan|seek|set)|@array"
+)
+"""Further commands of Redis 8 and Valkey 9 that rafter lacks.
+
+Rules about them are dropped, since a node of 0.7.0 would disable a user who has one.
+"""
 _PASSWORD_SIGNS: Final = (b">", b"#", b"<", b"!")
 _NO_DIGEST: Final = (
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "
@@ -49,6 +63,9 @@ _NO_DIGEST: Final = (
 )
 _NOT_THERE: Final = "The password you are trying to remove from the user does not exist"
 _NO_COMMAND: Final = "Unknown command or category name in ACL"
+_ALL_DATABASES: Final = (
+    "rafter cannot limit a user to some databases: use alldbs, and limit its keys with ~pattern"
+)
 
 _SPECIAL: Final = re.compile(rb"[*?[\\]")
 _GENERAL: Final = re.compile(rb" (([^ *?[\\]*+)(?!\*? )[^ ]++)")
@@ -103,8 +120,9 @@ class _Draft:
             name = rest.lower()
             if name == b"@all":
                 self.about_commands.clear()
-            self.about_commands.pop(name, None)
-            self.about_commands[name] = sign + name
+            if not _NOT_KEPT.fullmatch(name):
+                self.about_commands.pop(name, None)
+                self.about_commands[name] = sign + name
         else:
             self._switch(word, rule.lower())
 
@@ -149,6 +167,8 @@ class _Draft:
                 self.selectors.clear()
             case b"reset":
                 self._reset()
+            case other if _DATABASE_LIMIT.fullmatch(other):
+                raise RulesError(f"the rule {_shown(word)}: {_ALL_DATABASES}", word, _ALL_DATABASES)
             case other if other not in _WITHOUT_EFFECT:
                 raise _no_rule(word)
 

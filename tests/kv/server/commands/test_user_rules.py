@@ -1,5 +1,6 @@
 import random
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -10,12 +11,14 @@ from rafter_kv.server.commands.user_rules import (
     RulesError,
     described,
     edited_line,
+    list_text,
     parse_user,
     parse_users,
 )
 from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of
 from tests.support.raw_client import RawClient
-from tests.support.redis_server import running_redis_cluster
+from tests.support.redis_server import running_redis, running_redis_cluster
+from tests.support.tools import CURRENT_SERVERS, need_tool
 
 
 def user(rules: str) -> User:
@@ -142,3 +145,39 @@ def test_many_patterns_are_neither_parsed_singly_nor_all_compiled(
 def test_a_selector_may_span_any_number_of_rules() -> None:
     bob = user(f"(+get {' '.join(f'~a{n}' for n in range(3000))}) ~b")
     assert (bob.patterns, len(bob.selectors[0].patterns)) == ((b"b",), 3000)
+
+
+@pytest.mark.parametrize("rule", ["alldbs", "ALLDBS", "-commandlog", "+client|capa", "-@array"])
+def test_rules_that_0_7_0_refuses_have_no_effect_and_are_not_stored(rule: str) -> None:
+    rules = f"on {rule} +get (~a {rule} +set)".encode().split()
+    stored = b"user bob on -@all +get (~a -@all +set)"
+    assert edited_line(b"bob", b"", rules, COMMANDS) == stored
+    assert described(parse_user(b"bob", rules, COMMANDS)) == stored
+
+
+@pytest.mark.parametrize("rules", ["db=0,1", "DB=2", "resetdbs", "(~a db=1)", "(resetdbs +get)"])
+def test_a_limit_on_databases_is_refused_with_advice(rules: str) -> None:
+    with pytest.raises(RulesError, match=r"line 2: the rule .*cannot limit a user to some data"):
+        parse_users(f"user a on\nuser b on {rules}".encode(), COMMANDS)
+    with pytest.raises(RulesError) as caught:
+        edited_line(b"b", b"", rules.encode().split(), COMMANDS)
+    assert "use alldbs" in caught.value.reason
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", CURRENT_SERVERS)
+def test_a_file_that_a_current_server_has_saved_loads(tmp_path: Path, server: str) -> None:
+    path = tmp_path / "users.acl"
+    path.touch()
+    app = b"on >secret ~app:* %R~all:* &news +@read -keys (~b +set)".split()
+    with running_redis(tmp_path, "--aclfile", str(path), program=need_tool(server)) as real:
+        names: Any = real.run([[b"COMMAND", b"LIST"], [b"ACL", b"CAT"]])
+        commands, categories = names
+        rules = [b"-%b" % name for name in commands] + [b"-@%b" % name for name in categories]
+        changes = [[b"ACL", b"SETUSER", b"app", *app], [b"ACL", b"SETUSER", b"all", *rules]]
+        assert real.run([*changes, [b"ACL", b"SAVE"]]) == ["+OK"] * 3
+    users = parse_users(path.read_bytes(), COMMANDS)
+    assert described(users[b"app"]) == described(parse_user(b"app", app, COMMANDS))
+    assert described(users[b"default"]) == b"user default on nopass ~* &* +@all"
+    assert users[b"all"].commands == frozenset()
+    assert b"alldbs" not in list_text(users)
