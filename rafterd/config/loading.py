@@ -29,7 +29,14 @@ from rafterd.config.schema import (
     parse_size,
 )
 from rafterd.config.size_limits import default_sizes
-from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
+from rafterd.config.sources import (
+    Setting,
+    key_hint,
+    read_environment,
+    read_file,
+    section_hint,
+    show_value,
+)
 from rafterd.multiraft.declarations import PATH
 
 JOINED_FILE: Final = "joined.json"
@@ -98,7 +105,7 @@ def _convert(key: str, setting: Setting) -> object:
         known = SECTIONS[section].__struct_fields__
         near = difflib.get_close_matches(name, known, 1)
         hint = f"did you mean {section}.{near[0]}?" if near else f"known: {', '.join(known)}"
-        raise ValueError(f"unknown key; {hint}")
+        raise ValueError(f"unknown key; {key_hint(name) or hint}")
     declared, value = SETTINGS[key], setting.value
     if isinstance(value, str):
         if setting.is_text and isinstance(declared.value(Config()), list):

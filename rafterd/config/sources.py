@@ -22,6 +22,17 @@ ENVIRONMENT_PREFIX = "RAFTERD_"
 FILE_BYTES_MAX = 1 << 20
 
 _ALIASES = {each.alias.name: key for key, each in SETTINGS.items() if each.alias}
+_REDIS_NAMES = {each.redis.name: key for key, each in SETTINGS.items() if each.redis} | {
+    "aclfile": "client.acl_file",
+    "bind": "client.listen",
+    "loglevel": "log.level",
+    "maxclients": "client.connections_max",
+    "port": "client.listen",
+    "tls-ca-cert-file": "client.tls_ca",
+    "tls-cert-file": "client.tls_certificate",
+    "tls-key-file": "client.tls_key",
+}
+"""The key that replaces each directive of redis.conf."""
 _SIMILAR_PREFIX = re.compile(r"raft[a-z]*_[a-z]+__[a-z]", re.IGNORECASE)
 
 _POSITION = re.compile(r" \(at line (\d+), column \d+\)$")
@@ -34,6 +45,7 @@ _UNQUOTED_VALUE = re.compile(
     r"\s*[\w.-]+\s*=\s*([A-Za-z/.~$][^\s,#]*|\d[\d.]*[.:]\d[\w.:]*)\s*(#.*)?", re.ASCII
 )
 _YAML_KEY = re.compile(r"\s*[\w.-]+\s*:", re.ASCII)
+_REDIS_DIRECTIVE = re.compile(r"\s*([A-Za-z][\w-]*)(?!.*\s=)\s+[^\s#]", re.ASCII)
 
 
 class Setting(NamedTuple):
@@ -71,9 +83,11 @@ def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
     for section, content in document.items():
         origin = _file_origin(path, lines, section)
         if not isinstance(content, dict):
-            problems.append(
-                f"{origin}: {section}: found {show_value(section, content)}; allowed: a section"
-            )
+            hint = None if section in SECTIONS else key_hint(section)
+            fault = f"found {show_value(section, content)}; allowed: a section"
+            if hint is not None:
+                fault = f"it is outside any section; {hint}"
+            problems.append(f"{origin}: {section}: {fault}")
             continue
         if section not in SECTIONS:
             problems.append(f"{origin}: [{section}]: unknown section{section_hint(section)}")
@@ -131,6 +145,16 @@ def section_hint(name: str) -> str:
     if near:
         return f"; did you mean [{near[0]}]?"
     return f"; known: {', '.join(SECTIONS)}"
+
+
+def key_hint(name: str) -> str | None:
+    """Return the end of an error message: the keys that have a name, in any section or in Redis."""
+    plain = name.lower().replace("-", "_")
+    keys = [key for key, each in SETTINGS.items() if each.name == plain]
+    replacement = _REDIS_NAMES.get(plain.replace("_", "-"))
+    if not keys and replacement is not None:
+        keys = [replacement]
+    return f"did you mean {' or '.join(keys)}?" if keys else None
 
 
 def show_value(key: str, value: object) -> str:
@@ -200,7 +224,12 @@ def _hint(line: str) -> str | None:
     for found in _NOT_ASCII.finditer(line):
         if found[1]:
             return _describe_character(found[1])
-    return "a key and its value are joined by '=', not by ':'" if _YAML_KEY.match(line) else None
+    if _YAML_KEY.match(line):
+        return "a key and its value are joined by '=', not by ':'"
+    if directive := _REDIS_DIRECTIVE.match(line):
+        hint = key_hint(directive[1]) or "`rafterd config show` prints all keys"
+        return f"write `key = value` below a [section], as rafterd reads no redis.conf; {hint}"
+    return None
 
 
 def _describe_character(character: str) -> str:

@@ -1,8 +1,11 @@
 """Variables that have no effect, and TOML errors; test_loading.py reads the sources."""
 
+from pathlib import Path
+
 import pytest
 
-from rafterd.config.loading import load_config
+from rafterd.config.loading import ConfigError, load_config
+from rafterd.config.schema import SETTINGS
 from rafterd.config.sources import TomlTextError, ignored_variables, parse_toml
 
 GOOD = '[client]\nlisten = "127.0.0.1:7379"  # für alle\ninsecure = true\n'
@@ -78,3 +81,53 @@ def test_other_mistakes_keep_the_words_of_the_parser() -> None:
 def test_a_value_is_never_quoted() -> None:
     for text in ("requirepass = hidden", "requirepass: hidden", "requirepass = “hidden”"):
         assert "hidden" not in fault_of(text)[1]
+
+
+def problem_of(path: Path, text: str) -> str:
+    path.write_text(text)
+    with pytest.raises(ConfigError) as caught:
+        load_config(path)
+    (problem,) = caught.value.problems
+    return problem
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("bind 127.0.0.1 -::1", "did you mean client.listen?"),
+        ("port 6379", "did you mean client.listen?"),
+        ("dir ./", "did you mean node.data_dir?"),
+        ("maxmemory-policy allkeys-lru", "did you mean node.maxmemory_policy?"),
+        ("  TIMEOUT\t0", "did you mean client.idle_seconds?"),
+        ('requirepass "hidden="', "did you mean client.requirepass?"),
+        ("hidden words", "`rafterd config show` prints all keys"),
+        ('save ""', "`rafterd config show` prints all keys"),
+    ],
+)
+def test_a_line_of_redis_conf_is_recognized(tmp_path: Path, line: str, hint: str) -> None:
+    path = tmp_path / "r.conf"
+    problem = problem_of(path, f"# Redis configuration file example.\n\n{line}\n")
+    assert problem.startswith(f"{path}:3: ")
+    assert problem.endswith(f"rafterd reads no redis.conf; {hint}")
+    assert "hidden" not in problem
+
+
+def test_any_key_is_found_from_a_wrong_place_and_by_its_name_in_redis(tmp_path: Path) -> None:
+    for key, setting in SETTINGS.items():
+        wrong = "node" if setting.section == "log" else "log"
+        for name in (setting.name, *([setting.redis.name] if setting.redis else [])):
+            for text in (f"{name} = 1", f"[{wrong}]\n{name} = 1"):
+                assert key in problem_of(tmp_path / "n.toml", text).partition("did you mean ")[2]
+
+
+def test_flags_and_variables_in_a_wrong_section_get_the_same_hint() -> None:
+    with pytest.raises(ConfigError) as caught:
+        load_config(
+            environment={"RAFTERD_CLIENT__MAXMEMORY": "1gb"},
+            overrides={"node.tls_key": "k", "client.aclfile": "u"},
+        )
+    assert [problem.partition("unknown key; ")[2] for problem in caught.value.problems] == [
+        "did you mean node.maxmemory?",
+        "did you mean client.tls_key or peer.tls_key?",
+        "did you mean client.acl_file?",
+    ]
