@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.newer_data import mark_newer
 from rafter_storage.data_directory import IDENTITY_TEMPORARY_NAME, DataDirectory, is_directory
 from rafter_storage.errors import DataDirectoryError, IdentityError
 from rafter_storage.file_system import read_file, replace_file
@@ -185,10 +186,11 @@ def read_identity(directory: DataDirectory) -> Identity:
     if not isinstance(fields, dict) or not isinstance(fields.get("format"), int):
         raise IdentityError(f"{path} is damaged: it names no format")
     if fields["format"] != IDENTITY_FORMAT:
-        raise IdentityError(
+        refusal = IdentityError(
             f"{path} has format {fields['format']}, this program reads {IDENTITY_FORMAT}: "
             "start the version of rafterd that wrote it"
         )
+        raise mark_newer(refusal) if fields["format"] > IDENTITY_FORMAT else refusal
     checksum = fields.pop("checksum", None)
     if checksum != json_checksum(fields):
         raise IdentityError(f"{path} is damaged: its checksum does not match")

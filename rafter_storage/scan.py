@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from rafter_core.errors import DecodeError
+from rafter_core.newer_data import mark_newer
 from rafter_storage.errors import StorageError
 from rafter_storage.file_system import FileSystem, opened, read_exactly
 from rafter_storage.group_metadata import unpack_metadata
@@ -174,10 +175,11 @@ def _enter(
     """Add a valid record to the index of its segment; only metadata needs the `body`."""
     kind = prefix.kind
     if kind not in _KINDS:
-        raise StorageError(
+        text = (
             f"{path}, offset {offset}: a record of kind {kind}, which this program does not know: "
             "start the version of rafterd that wrote it"
         )
+        raise mark_newer(StorageError(text))
     if kind in _WITHOUT_GROUP:
         return
     section = index.section(prefix.group)

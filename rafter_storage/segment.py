@@ -29,6 +29,7 @@ from typing import Final, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.newer_data import mark_newer
 from rafter_storage.errors import StorageError
 from rafter_storage.file_system import Buffer, FileSystem, read_exactly, write_exactly
 
@@ -110,10 +111,11 @@ def decode_header(path: Path, block: Buffer) -> SegmentHeader | None:
     if magic != _MAGIC or header_bytes != HEADER_BYTES:
         return None
     if version != FORMAT_VERSION:
-        raise StorageError(
+        refusal = StorageError(
             f"{path} has log format {version}, this program reads format {FORMAT_VERSION}: "
             "start the version of rafterd that wrote it"
         )
+        raise mark_newer(refusal) if version > FORMAT_VERSION else refusal
     return SegmentHeader(*numbers)
 
 

@@ -11,6 +11,7 @@ from typing import NoReturn
 
 from xxhash import xxh3_64, xxh3_64_intdigest
 
+from rafter_core.newer_data import is_newer_data, mark_newer
 from rafter_storage.errors import Damage, SnapshotCorrupted, StorageError
 from rafter_storage.file_system import (
     FileSystem,
@@ -220,13 +221,17 @@ def read_manifest(
 
     With `with_files`, also check that all files exist and have the right size. Their bytes are not
     read. Raises `SnapshotCorrupted` if one of these checks fails, or if the snapshot is of another
-    `group` or `index` than given. Raises `StorageError` if the disk cannot be read.
+    `group` or `index` than given. Raises `StorageError` if the disk cannot be read, or the
+    manifest is of a newer version.
     """
     path = directory / MANIFEST_NAME
     try:
         data = _read_bounded(files, path)
         manifest = decode_manifest(data, group, index)
     except InvalidManifest as error:
+        if is_newer_data(error):
+            text = f"{path}: {error.reason}: start the version of rafterd that wrote it"
+            raise mark_newer(StorageError(text))  # noqa: B904 - `from` would replace the mark
         raise SnapshotCorrupted(Damage(path, error.offset, error.reason)) from error
     except OSError as error:
         _raise_unreadable(path, 0, error)

@@ -23,6 +23,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.entries import NUMBER_MAX
 from rafter_core.errors import DecodeError, InvariantError
 from rafter_core.membership import Membership
+from rafter_core.newer_data import mark_newer
 from rafter_core.serializer import pack_membership, unpack_membership
 from rafter_core.snapshot import Snapshot
 
@@ -206,10 +207,14 @@ def decode_manifest(data: bytes, group: int | None = None, index: int | None = N
     magic, version, body_bytes, found_group, found_index = _HEADER.unpack_from(data)
     if magic != _MAGIC:
         raise InvalidManifest(0, f"a manifest does not begin with {magic!r}")
+    body = data[_HEADER_BYTES:]
+    (checksum,) = _WORD.unpack_from(data, _HEADER.size)
+    is_intact = checksum == _checksum(data[: _HEADER.size], body)
     if version != MANIFEST_FORMAT:
-        raise InvalidManifest(
+        refusal = InvalidManifest(
             8, f"the manifest has format {version}, this program reads {MANIFEST_FORMAT}"
         )
+        raise mark_newer(refusal) if is_intact and version > MANIFEST_FORMAT else refusal
     if body_bytes != len(data) - _HEADER_BYTES:
         raise InvalidManifest(
             12, f"the body has {len(data) - _HEADER_BYTES} bytes, the header says {body_bytes}"
@@ -222,9 +227,7 @@ def decode_manifest(data: bytes, group: int | None = None, index: int | None = N
             raise InvalidManifest(
                 offset, f"this is the manifest of {what} {found}, expected {expected}"
             )
-    body = data[_HEADER_BYTES:]
-    (checksum,) = _WORD.unpack_from(data, _HEADER.size)
-    if checksum != _checksum(data[: _HEADER.size], body):
+    if not is_intact:
         raise InvalidManifest(_HEADER.size, "the manifest's checksum does not match")
     try:
         manifest = _decode_body(found_group, found_index, body)

@@ -16,6 +16,10 @@ if TYPE_CHECKING:
 
 EXIT_OK = 0
 EXIT_FAILURE = 1
+EXIT_NEEDS_OPERATOR = 2
+"""Of a node, as for a wrong configuration: systemd does not restart it."""
+EXIT_NEWER_DATA = 65
+"""EX_DATAERR: the shard has met data of a newer version, so the supervisor stops the node."""
 EXIT_CONFIG = 78
 """EX_CONFIG: a restart of the shard would fail as well, so the supervisor stops the node."""
 

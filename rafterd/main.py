@@ -111,7 +111,7 @@ def main(
     it at once. SIGHUP reloads the configuration and the TLS, password and ACL files. SIGKILL loses
     no acknowledged write.
 
-    Exit codes: 0 clean shutdown, 1 failure, 2 invalid configuration.
+    Exit codes: 0 clean shutdown, 1 failure, 2 invalid configuration or data of a newer version.
     """
     if context.invoked_subcommand is not None:
         if config_path is not None or assignments or join or any(flags.values()):

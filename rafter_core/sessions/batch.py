@@ -23,6 +23,7 @@ from rafter_core.entries import new_tuple
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chunks_of, pack_array
 from rafter_core.long_unpacking import unpacking
+from rafter_core.newer_data import level_too_high, mark_newer
 from rafter_core.sessions.session import BatchStatus
 
 WORD_MAX: Final = (1 << 64) - 1
@@ -330,13 +331,13 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: it lacks fields")
     if type(fields[0]) is not int or type(fields[1]) is not list or len(fields[1]) % 4:
         raise PayloadError("an entry must hold a timestamp and batches")
+    # First, since an entry of a higher level may also have unknown fields.
+    if len(fields) > 4 and type(fields[4]) is int and fields[4] > FEATURE_LEVEL:
+        raise mark_newer(PayloadError(level_too_high("an entry", fields[4])))
     for at in range(len(fields) - 2):
         if at >= len(_TRAILER_TYPES) or type(fields[2 + at]) is not _TRAILER_TYPES[at]:
             raise PayloadError("an entry has unknown fields after its batches")
     fields += _DEFAULT_TRAILER[len(fields) - 2 :]
-    level: int = fields[4]
-    if level > FEATURE_LEVEL:
-        raise PayloadError(f"an entry needs feature level {level}: use a newer version")
     return new_tuple(Payload, fields)
 
 

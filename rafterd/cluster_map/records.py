@@ -6,6 +6,7 @@ format number. Decoding refuses an array that does not match its type.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import Annotated, Literal, NamedTuple
@@ -15,6 +16,7 @@ from msgspec import Meta
 
 from rafter_core import DecodeError
 from rafter_core.features import FEATURE_LEVEL
+from rafter_core.newer_data import level_too_high, mark_newer
 from rafter_kv.slots import slot_ranges
 from rafter_transport.handshake import Hello
 from rafter_transport.registry import NodeInfo
@@ -203,6 +205,22 @@ _command_decoder = msgspec.msgpack.Decoder(tuple[Literal[1], Command])
 _image_decoder = msgspec.msgpack.Decoder(_Image)
 
 
+def refuse_higher_level(data: bytes, failure: str) -> None:
+    """Raise DecodeError if a command, snapshot or `Publication` names an unknown feature level.
+
+    Only the level is read, as a newer version may have changed the other fields. `failure` begins
+    the text of the error.
+    """
+    with contextlib.suppress(msgspec.MsgspecError):
+        match msgspec.msgpack.decode(data):
+            case (
+                [_, ["level", int(level), *_], *_]
+                | ["rafter-map", _, _, _, _, _, int(level), *_]
+                | ["map", _, _, _, int(level), *_]
+            ) if level > FEATURE_LEVEL:
+                raise mark_newer(DecodeError(f"{failure}: {level_too_high('it', level)}"))
+
+
 def pack_command(command: Command) -> bytes:
     """Encode a command as the payload of a log entry."""
     return _encode((FORMAT, command))
@@ -216,7 +234,9 @@ def unpack_command(payload: bytes) -> Command:
     try:
         return _command_decoder.decode(payload)[1]
     except msgspec.MsgspecError as error:
-        raise DecodeError(f"a command for the cluster's map cannot be read: {error}") from error
+        failure = "a command for the cluster's map cannot be read"
+        refuse_higher_level(payload, failure)
+        raise DecodeError(f"{failure}: {error}") from error
 
 
 def pack_image(state: MapState) -> bytes:
@@ -246,7 +266,9 @@ def unpack_image(data: bytes) -> MapState:
     try:
         image = _image_decoder.decode(data)
     except msgspec.MsgspecError as error:
-        raise DecodeError(f"a snapshot of the cluster's map cannot be read: {error}") from error
+        failure = "a snapshot of the cluster's map cannot be read"
+        refuse_higher_level(data, failure)
+        raise DecodeError(f"{failure}: {error}") from error
     nodes = {record.node: record for record in image.nodes}
     groups = {record.group: record for record in image.groups}
     replacements = {item.node: item for item in image.replacements}

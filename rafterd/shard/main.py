@@ -13,8 +13,9 @@ import time
 import uvloop
 
 from rafter_core.log_event import LogEvent
+from rafter_core.newer_data import is_newer_data
 from rafter_storage.errors import StorageError
-from rafterd.boot import EXIT_FAILURE, EXIT_OK, ShardBoot
+from rafterd.boot import EXIT_FAILURE, EXIT_NEWER_DATA, EXIT_OK, ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.logs import set_level
 from rafterd.shard.control import (
@@ -52,7 +53,12 @@ def run_shard(boot: ShardBoot) -> int:
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(ShardMain(boot).run())
-    except (OSError, StorageError) as error:
+    except Exception as error:
+        if is_newer_data(error):
+            send_fatal(boot.control, str(error))
+            return EXIT_NEWER_DATA
+        if not isinstance(error, OSError | StorageError):
+            raise
         if is_disk_full_error(error):
             wait_for_disk_space(boot, error)
             return EXIT_FAILURE
@@ -97,7 +103,13 @@ class ShardMain:
         self._counters[Counter.HEARTBEAT] += 1
         self._loop.add_signal_handler(signal.SIGTERM, self._drain)
         self._loop.add_reader(boot.control, self._on_control)
-        self._services = ShardServices(boot, self._loop, self._on_fatal)
+        try:
+            self._services = ShardServices(boot, self._loop, self._on_fatal)
+        except Exception:
+            # The loop runs once more as it closes, and both handlers need the services.
+            self._is_draining = True
+            self._loop.remove_reader(boot.control)
+            raise
         replicas = self._services.engine.replicas
         self._reclaimer = Reclaimer(self._counters, self._metrics, replicas, self._loop)
         self._starting = self._loop.create_task(self._services.start())
@@ -244,6 +256,9 @@ class ShardMain:
 
     def _on_fatal(self, error: BaseException) -> None:
         """Exit at once: after this error, the state of the process may be wrong."""
+        if is_newer_data(error):
+            send_fatal(self._boot.control, str(error))
+            os._exit(EXIT_NEWER_DATA)
         logger.critical(LogEvent("shard failed", error=repr(error)), exc_info=error)
         # After a full disk there is no limit to restarts: the next start waits for disk space.
         if not is_disk_full_error(error):

@@ -19,6 +19,7 @@ from rafter_core.features import REPAIR_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem, read_exactly, replace_file
 from rafterd.cluster_map.messages import Publication
+from rafterd.cluster_map.records import refuse_higher_level
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -26,7 +27,10 @@ _CHECKSUM_BYTES = 8
 
 
 def load_spare(directory: Path, files: FileSystem) -> Publication | None:
-    """Return the map stored in the directory of shard 0, None if it is missing or damaged."""
+    """Return the map stored in the directory of shard 0, None if it is missing or damaged.
+
+    Raises DecodeError if it has an unknown feature level.
+    """
     try:
         descriptor = files.open(directory / "map", os.O_RDONLY)
         try:
@@ -35,6 +39,7 @@ def load_spare(directory: Path, files: FileSystem) -> Publication | None:
             files.close(descriptor)
         body = data[_CHECKSUM_BYTES:]
         if data.startswith(xxh3_64_digest(body)):
+            refuse_higher_level(body, f"{directory / 'map'} cannot be read")
             return msgspec.msgpack.decode(body, type=Publication)
     except FileNotFoundError:
         return None

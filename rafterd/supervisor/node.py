@@ -1,6 +1,7 @@
 """Start of a node: lock the data directory, check the ports, then run the supervisor.
 
-A start that must fail fails here, before the first fork, with exit code 1 and the reason.
+A start that must fail fails here, before the first fork, with the reason. The exit code is 1, or 2
+for data of a newer version.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from msgspec.structs import replace
 
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
+from rafter_core.newer_data import is_newer_data
 from rafter_kv.compilation import describe
 from rafter_kv.terminal.printing import announce
 from rafter_storage.data_directory import DataDirectory
@@ -29,7 +31,7 @@ from rafter_storage.runs import begin_run
 from rafter_storage.shard_count import apply_shard_count
 from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
-from rafterd.boot import EXIT_FAILURE
+from rafterd.boot import EXIT_FAILURE, EXIT_NEEDS_OPERATOR
 from rafterd.cluster_settings.files import change_files, read_files
 from rafterd.config.check import listening_ports
 from rafterd.config.default_shards import default_shards
@@ -65,8 +67,6 @@ from rafterd.supervisor.supervisor import Supervisor
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-EXIT_STOOD_DOWN = 2
-"""As for a wrong configuration: systemd does not restart the node."""
 LOCK_WAIT_SECONDS = 3.0
 """How long to wait for the lock, which the shards of a killed supervisor hold until they exit."""
 LOCK_RETRY_SECONDS = 0.05
@@ -123,7 +123,7 @@ def run_node(
     directory.release()
     if status is None or probation.has_stood_down:
         logs.print_error(probation.advice)
-        return EXIT_STOOD_DOWN
+        return EXIT_NEEDS_OPERATOR
     return status
 
 
@@ -180,7 +180,7 @@ def _serve(
     watch = BootstrapWatch(config, shared, tls)
     status = _run(supervisor, watch, lambda: probation.poll(shared))
     if probation.has_stood_down:
-        return EXIT_STOOD_DOWN
+        return EXIT_NEEDS_OPERATOR
     if not watch.is_mistaken:
         logger.info(LogEvent("node stopped", status=status))
         return status
@@ -278,7 +278,8 @@ def _raise_descriptor_limit() -> None:
 def _refuse(reason: Exception | str) -> int:
     """Print why the node does not start; return its exit code."""
     logs.print_error(reason)
-    return EXIT_FAILURE
+    is_newer = isinstance(reason, Exception) and is_newer_data(reason)
+    return EXIT_NEEDS_OPERATOR if is_newer else EXIT_FAILURE
 
 
 def reshard(

@@ -23,7 +23,14 @@ from typing import TYPE_CHECKING
 
 from rafter_core.log_event import LogEvent
 from rafter_transport.ring_pair import ShardEnd
-from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
+from rafterd.boot import (
+    EXIT_CONFIG,
+    EXIT_FAILURE,
+    EXIT_NEEDS_OPERATOR,
+    EXIT_NEWER_DATA,
+    EXIT_OK,
+    ShardBoot,
+)
 from rafterd.config.expiry import expiry_times
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
@@ -132,9 +139,9 @@ class Supervisor:
     def run(self, must_end: Callable[[], bool] = lambda: False) -> int:
         """Start the shards and supervise them until the node stops; return its exit code.
 
-        The exit code is 0 if the node was told to stop and every shard exited with 0, else 1. All
-        shard processes have ended on return. When `must_end()` is true they are killed, and the
-        service manager is not told.
+        The exit code is 0 if the node was told to stop and every shard exited with 0, 2 if a shard
+        has met data of a newer version, else 1. All shard processes have ended on return. When
+        `must_end()` is true they are killed, and the service manager is not told.
         """
         self._signals = SignalPipe(HANDLED_SIGNALS)
         self._selector.register(self._signals.descriptor, selectors.EVENT_READ, self._on_signals)
@@ -312,13 +319,17 @@ class Supervisor:
         delay_seconds = process.on_death(status, now)
         self._shared.clear_shard(process.shard)
         facts: dict[str, object] = {"shard": process.shard, "status": status}
-        if self.is_stopping:
+        if status == EXIT_NEWER_DATA:
+            reason = "a newer version has written its data: start that version"
+            logger.error(LogEvent("node fails", **facts, reason=reason))
+            self._fail(EXIT_NEEDS_OPERATOR)
+        elif self.is_stopping:
             # SIGTERM ends a shard that does not serve yet, as it has no handler. That is no fault.
             is_clean = status == 0 or (status == -signal.SIGTERM and not had_served)
             level = logging.INFO if is_clean else logging.ERROR
             logger.log(level, LogEvent("shard stopped", **facts))
             if not is_clean:
-                self._exit_status = EXIT_FAILURE
+                self._fail()
         elif status == EXIT_CONFIG:
             reason = "the shard cannot run with this configuration"
             logger.error(LogEvent("node fails", **facts, reason=reason))
@@ -362,8 +373,8 @@ class Supervisor:
         self._next_term_at = now
         self._report_state()
 
-    def _fail(self) -> None:
-        self._exit_status = EXIT_FAILURE
+    def _fail(self, status: int = EXIT_FAILURE) -> None:
+        self._exit_status = max(self._exit_status, status)
         if not self.is_stopping:
             self._stop(self._config.node.drain_seconds)
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from rafter_core.entries import HardState
+from rafter_core.newer_data import is_newer_data
 from rafter_core.snapshot import Snapshot
 from rafter_storage.errors import CorruptionError, StorageError
 from rafter_storage.group_metadata import GroupMetadata
@@ -325,8 +326,11 @@ def test_segment_that_replaces_committed_entries_damages_its_group(tmp_path: Pat
 def test_record_of_an_unknown_kind_stops_the_start_and_is_not_cut(tmp_path: Path) -> None:
     path = forged(tmp_path, bare_record(9, 7))
     before = path.read_bytes()
-    with pytest.raises(StorageError, match="a record of kind 9, which this program does not know"):
+    with pytest.raises(
+        StorageError, match="a record of kind 9, which this program does not know"
+    ) as caught:
         open_manager(tmp_path)
+    assert is_newer_data(caught.value)
     assert path.read_bytes() == before
 
 

@@ -12,6 +12,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.entries import NUMBER_MAX
 from rafter_core.errors import InvariantError
 from rafter_core.membership import Membership
+from rafter_core.newer_data import is_newer_data
 from rafter_core.serializer import pack_membership
 from rafter_core.snapshot import Snapshot
 from rafter_storage import snapshot_manifest
@@ -105,6 +106,7 @@ def test_newer_format_is_named_before_anything_else_is_believed() -> None:
     with pytest.raises(InvalidManifest, match="has format 2, this program reads 1") as caught:
         decode_manifest(data[:8] + b"\2" + data[9:])
     assert caught.value.offset == 8
+    assert not is_newer_data(caught.value), "without its checksum it is damage, to be repaired"
 
 
 def body(**changes: Any) -> bytes:

@@ -36,6 +36,7 @@ import msgpack
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.features import PACKED_LEVEL
+from rafter_core.newer_data import mark_newer
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import Session, Sessions
 from rafter_kv.data.state.databases import DATABASES, Databases
@@ -265,9 +266,8 @@ def _check_header(name: str, version: int) -> None:
     if name != FORMAT_NAME:
         raise SnapshotError(f"not the snapshot data of a key-value group: {name!r}")
     if version > FORMAT_VERSION:
-        raise SnapshotError(
-            f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
-        )
+        text = f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
+        raise mark_newer(SnapshotError(text))
 
 
 class ImageReader:
@@ -308,9 +308,8 @@ class ImageReader:
             return
         take = _TAKERS.get(kind)
         if take is None:
-            raise SnapshotError(
-                f"frame {self._frames} is of an unknown kind {kind!r}, which needs a newer version"
-            )
+            text = f"frame {self._frames} is of an unknown kind {kind!r}"
+            raise mark_newer(SnapshotError(f"{text}, which needs a newer version"))
         if kind != FrameKind.MORE:
             self._is_chunked = kind == FrameKind.CHUNKED
         take(self, *fields)

@@ -490,6 +490,11 @@ class SessionMachine(ServedMachine):
         """Replace the state. An on-disk machine is replaced only by a newer snapshot."""
         header, rest = split_header(iter(chunks))
         name, version, *fields = msgpack.unpackb(header)
+        if name == FORMAT and version > FORMAT_VERSION:
+            raise WrongProgram(
+                f"its snapshot has format {version}, this version of rafter reads format "
+                f"{FORMAT_VERSION}: use a newer version"
+            )
         if (name, version) != (FORMAT, FORMAT_VERSION):
             raise SnapshotError(f"the snapshot has the form {name} {version}, unknown here")
         index, timestamp_ms, initial_members, wanted, sessions, forgotten = fields

@@ -21,6 +21,7 @@ from rafter_core import (
 from rafter_core.conf_change import decode
 from rafter_core.entries import new_tuple, payloads_bytes
 from rafter_core.log_event import LogEvent
+from rafter_core.newer_data import is_newer_data
 from rafter_core.slices import STEPS_PER_SLICE, WAITING, Work
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
@@ -470,12 +471,12 @@ class Replica:
     def _update_one(self, update: Update) -> list[object]:
         try:
             return self.machine.update([update])
-        except Exception:
-            self._log_failure(update.index)
+        except Exception as error:
+            self._log_failure(update.index, error)
             raise
 
-    def _log_failure(self, index: int) -> None:
-        if self._is_incremental:
+    def _log_failure(self, index: int, error: Exception) -> None:
+        if self._is_incremental and not is_newer_data(error):
             command = f"rafterd wal skip --group {self.group} --index {index}"
             advice = f"if every replica fails here, stop them all and run on each: {command}"
             logger.critical(
@@ -592,8 +593,8 @@ class Replica:
                 if proposal is not None:
                     proposal.lost()
                 raise
-            except Exception:
-                self._log_failure(entry.index)
+            except Exception as error:
+                self._log_failure(entry.index, error)
                 raise
         if proposal is not None:
             proposal.applied(result)

@@ -22,6 +22,7 @@ from rafter_core import (
     messages_to_wire,
 )
 from rafter_core.log_event import LogEvent
+from rafter_core.newer_data import is_newer_data
 from rafter_storage.errors import CorruptionError, Damage, SnapshotCorrupted, StorageError
 from rafter_storage.group_state import GroupChange
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
@@ -312,7 +313,9 @@ class SnapshotSender(SnapshotHandler):
         except (StorageError, MemoryError):
             raise
         except Exception as error:
-            # A later version may have written it. The other groups go on.
+            if is_newer_data(error):
+                raise
+            # The other groups go on.
             logger.exception(LogEvent("snapshot not usable", group=info.group, path=info.path))
             damage = Damage(info.path, 0, f"the state machine rejects it: {error}")
             self.engine.condemn(replica, CorruptionError(damage, replica.group))

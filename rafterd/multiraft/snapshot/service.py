@@ -10,6 +10,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from rafter_core import Membership, StateMachine
 from rafter_core.log_event import LogEvent
+from rafter_core.newer_data import is_newer_data
 from rafter_storage.data_directory import snapshots_directory
 from rafter_storage.errors import Damage, SnapshotCorrupted, StorageError
 from rafter_storage.file_system import FileSystem
@@ -89,7 +90,8 @@ def recover(
     A snapshot that was received and not installed belongs to a log that this node does not have. It
     is set aside, and the present leader sends another. Without any snapshot the machine is new, if
     the log has all entries. Otherwise the result is None: the group cannot be served. `progress` is
-    called for each chunk. Raises StorageError if the disk cannot be read, and WrongProgram.
+    called for each chunk. Raises StorageError if the disk cannot be read, WrongProgram, and the
+    machine's error about data of a newer version, which must not count as damage.
     """
     group = log.group
     for info in reversed(store.snapshots(group)):
@@ -120,7 +122,10 @@ def recover(
             machine.close()
             raise
         except Exception as error:
-            # A later version may have written it. The other groups go on.
+            if is_newer_data(error):
+                machine.close()
+                raise
+            # The other groups go on.
             logger.exception(LogEvent("snapshot not usable", group=group, path=info.path))
             refused = Damage(info.path, 0, f"the state machine rejects it: {error}")
             store.mark_damaged(info, refused)

@@ -14,6 +14,7 @@ from rafter_core import (
     MessageKind,
     messages_to_wire,
 )
+from rafter_core.newer_data import mark_newer
 from rafter_storage.errors import CorruptionError, Damage
 from rafter_storage.snapshot_manifest import encode_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo
@@ -353,6 +354,19 @@ def test_a_snapshot_found_corrupt_at_install_stops_only_its_group(
         await other_group_goes_on(bench)
         assert bench.indexes() == []
         assert APPEND_RESPONSE not in bench.post.kinds(1)
+        await bench.stop()
+
+    run(main())
+
+
+def test_a_snapshot_that_is_known_to_be_of_a_newer_version_is_not_repaired(tmp_path: Path) -> None:
+    async def main() -> None:
+        bench = SnapshotBench(tmp_path, (1,))
+        error = bench.machines[1].error = mark_newer(ValueError("format 9"))
+        await bench.deliver(bench.leader_has(9, [b"x"]))
+        await until(lambda: bench.fatal or 1 not in bench.engine.replicas)
+        assert bench.fatal == [error]
+        bench.fatal.clear()
         await bench.stop()
 
     run(main())
