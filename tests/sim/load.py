@@ -1,9 +1,10 @@
-"""Load for a simulated cluster: scripts that cost virtual CPU time, and crowds that send them."""
+"""Load for a simulated cluster: commands that cost virtual CPU time, and crowds that send them."""
 
 import asyncio
 import contextlib
 from collections import Counter
 
+from rafter_kv.data.commands.table import OPERATIONS, READ_OPERATIONS
 from rafterd.shard import data_groups, services
 from rafterd.testing.loops import SimLoop
 from tests.nemesis.clients import Connection, LostError
@@ -40,6 +41,26 @@ def charge_for_scripts(monkeypatch):
     monkeypatch.setattr(data_groups, "log_script", work)
     monkeypatch.setattr(services, "log_script", work)
     monkeypatch.setattr(SimLoop, "_end_turn", end_later)
+
+
+def charge_for_commands(monkeypatch, **seconds_by_name):
+    """Let data commands take time too, on each replica that executes them.
+
+    Needs `charge_for_scripts`. Plain GET and SET bypass the tables, and stay free.
+    """
+
+    def slowly(operation, seconds):
+        def run(keyspace, command, now_ms):
+            services.log_script(0, seconds)
+            return operation(keyspace, command, now_ms)
+
+        return run
+
+    for name, seconds in seconds_by_name.items():
+        slow = slowly(OPERATIONS[name.encode()], seconds)
+        for table in OPERATIONS, READ_OPERATIONS:
+            if name.encode() in table:
+                monkeypatch.setitem(table, name.encode(), slow)
 
 
 class Application:

@@ -179,3 +179,62 @@ def test_without_a_failover_a_client_that_closes_after_waiting_is_served():
         assert leaving.finish() == {GAVE_UP: 3}
         let_pass(cluster, 3.0)
         assert lengths(cluster, 1) == [9, 6]
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_commands_are_dropped_however_quick_the_election_is(seed):
+    with scripted(seed=seed, settings={"raft.batches_in_flight_max": 1}) as cluster:
+        lost = leader_of(cluster, 1)
+        for loop in cluster.nodes[lost].loops:
+            loop.pause(60.0)
+        others = [node for node in cluster.nodes if node != lost]
+        clients = [Application(cluster, "leaving", 0.22, node) for node in others]
+        for key in FAR, NEAR:
+            for each in clients:
+                each.send([push(key)])
+            let_pass(cluster, 0.01)
+        assert [each.finish() for each in clients] == [{GAVE_UP: 2}] * 2
+        let_pass(cluster, 3.0)
+        assert lengths(cluster, others[0]) == [2, 0]
+
+
+def test_a_batch_that_the_old_leader_has_logged_runs_once_beside_an_abandoned_command():
+    with scripted(settings={"raft.batches_in_flight_max": 1}) as cluster:
+        node = next(node for node in cluster.nodes if node != leader_of(cluster, 1))
+        leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+        staying = Application(cluster, "staying", node=node)
+        for each in cluster.nodes.values():
+            each.disk.sync_seconds = (0.05, 0.05)
+        for each in staying, leaving, staying:
+            each.send([push(NEAR)])
+            let_pass(cluster, 0.01)
+        cluster.world.wait(1.0, lambda: staying.outcomes)
+        let_pass(cluster, 0.02)
+        with failover(cluster):
+            pass
+        assert leaving.finish() == {GAVE_UP: 1}
+        assert staying.finish() == {"ok": 2}
+        assert ask(cluster, node, "RPUSH a job") == ["4"]
+
+
+def test_a_command_for_a_healthy_group_is_dropped_if_it_has_waited_behind_the_failover():
+    async def talk(connection):
+        for key in FAR, NEAR:
+            connection.send([push(key)])
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(TIMEOUT_SECONDS)
+
+    with scripted(groups=2) as cluster:
+        with failover(cluster, is_silent=True) as node:
+            talk_to(cluster, node, talk)
+        assert lengths(cluster, node) == [1, 0]
+
+
+def test_a_close_that_a_paused_socket_reports_late_drops_nothing():
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            assert ask(cluster, node, "CLIENT PAUSE 500 WRITE") == ["OK"]
+            sender = Application(cluster, "sender", node=node)
+            sender.send([push(FAR, bytes(20_000))], reads=False)
+        sender.finish()
+        assert lengths(cluster, node) == [1, 0]

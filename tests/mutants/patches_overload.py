@@ -1,0 +1,478 @@
+"""Mutants of overload control: each takes away one rule, and a test shows what clients lose."""
+
+from __future__ import annotations
+
+from tests.mutants.mutant import Mutant, Script
+from tests.mutants.patching import Change
+
+CONNECTION = "rafter_kv.server.connection."
+FRONT_END = "rafter_kv.server.front_end."
+TRANSACTIONS = "rafter_kv.server.transactions."
+ROUTING = "rafterd.kv_service.router."
+ACCEPT_QUEUE = "rafterd.serving.accept_queue:AcceptQueue."
+BACKLOG = ROUTING + "backlog:"
+BATCH_PACE = ROUTING + "batch_pace:BatchPace."
+LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
+PATIENCE = FRONT_END + "patience:"
+REPLY_QUEUE = CONNECTION + "reply_queue:ReplyQueue."
+ROUND_PACE = TRANSACTIONS + "round_pace:RoundPace."
+ROUTER = ROUTING + "kv_router:KvRouter."
+
+ABANDONED = "tests/sim/test_abandoned_commands.py::test_"
+EVENTS = "tests/sim/test_overload_events.py::test_"
+LOAD = "tests/sim/test_overload.py::test_"
+REFUSALS = "tests/sim/test_overload_refusals.py::test_"
+SCRIPTS = "tests/sim/test_script_loads.py::test_"
+SLOW = "tests/sim/test_overload_slow_commands.py::test_"
+ACCEPTS = "tests/daemon/serving/test_accept_queue.py::test_"
+BYSTANDERS = "tests/daemon/kv_service/router/test_bystanders.py::test_"
+TIMEOUTS = "tests/kv/server/front_end/test_patience.py::test_"
+
+
+def rule(name: str, wrong: str, change: tuple[str, str, str], test: str) -> Mutant:
+    """Return a mutant of one change, which one test finds."""
+    return Mutant(name, wrong, (Change(*change),), Script((test,)))
+
+
+WINDOWS = (
+    rule(
+        "window-ignores-latency",
+        "a window grows however long its commands take",
+        (CONNECTION + "window:Window.leave", "seconds - _ROUND_TRIPS * trip_seconds", "0.0"),
+        SLOW + "a_pipeline_of_slow_commands_across_groups_gets_no_error_and_causes_none",
+    ),
+    rule(
+        "window-shrinks-for-round-trips",
+        "distance and slow disks count as load",
+        (CONNECTION + "window:Window.leave", " - _ROUND_TRIPS * trip_seconds", ""),
+        LOAD + "a_slow_disk_shrinks_no_window_or_batch",
+    ),
+    rule(
+        "window-excused-by-own-work",
+        "a window stays large because its own transactions make the round trips long",
+        (ROUTER + "_note_answer", "trip_seconds_max = route.idle_seconds", "trip_seconds_max"),
+        SLOW + "the_transactions_of_a_long_pipeline_shrink_although_they_prolong_all_round_trips",
+    ),
+    rule(
+        "window-shrinks-for-refusals",
+        "after refusals, each of many small windows waits for the timeout",
+        (REPLY_QUEUE + "count_completed", "if seconds > QUEUE_SECONDS and", "if False and"),
+        EVENTS + "refusals_behind_a_long_transaction_shrink_no_window",
+    ),
+)
+
+LOADERS = (
+    rule(
+        "full-window-makes-no-loader",
+        "a pipeline beyond its window times out in the queue",
+        (CONNECTION + "dispatcher:CommandDispatcher.dispatch", "is_loading = True", "is_loading"),
+        SLOW + "long_pipelines_of_few_bytes_only_wait[beyond the window]",
+    ),
+    rule(
+        "held-pipeline-makes-no-loader",
+        "a long pipeline that stops before its window is full times out in the queue",
+        (
+            CONNECTION + "dispatcher:CommandDispatcher.dispatch",
+            "|= len(commands) > COMMANDS_FIRST",
+            "|= False",
+        ),
+        SLOW + "long_pipelines_of_few_bytes_only_wait[with stops]",
+    ),
+    rule(
+        "divided-scripts-make-no-loader",
+        "a pipeline whose scripts need several transactions times out in the queue",
+        (CONNECTION + "dispatcher:submit_scripts", "is_loading = True", "is_loading"),
+        SLOW + "scripts_that_exceed_one_transaction_only_wait",
+    ),
+    rule(
+        "long-read-makes-no-loader",
+        "a long pipeline is not recognized before it is parsed",
+        (CONNECTION + "request_reader:_is_long_pipeline", "count * len(data)", "0"),
+        LOAD + "a_long_pipeline_that_stops_on_its_way_only_waits",
+    ),
+    rule(
+        "large-value-makes-a-loader",
+        "a client with a large value waits beyond its timeout",
+        (
+            CONNECTION + "request_reader:RequestReader._parse_chunks",
+            "_is_long_pipeline(flow.unparsed)",
+            "True",
+        ),
+        EVENTS + "large_values_make_no_long_pipeline",
+    ),
+    rule(
+        "multiplexing-makes-no-loader",
+        "a connection with many unanswered requests times out in the queue",
+        (REPLY_QUEUE + "begin_slot", "len(self.slots) >= _LOADING_SLOTS", "False"),
+        SLOW + "a_multiplexing_client_waits_like_a_long_pipeline",
+    ),
+    rule(
+        "loader-for-ever",
+        "after one long pipeline, a connection's single commands wait beyond their timeout",
+        (
+            CONNECTION + "connection:RespConnection.data_received",
+            "is_loading = False",
+            "is_loading",
+        ),
+        SLOW + "a_connection_keeps_its_timeout_after_a_long_pipeline",
+    ),
+    rule(
+        "migration-forgets-loader",
+        "a long pipeline times out after its slots have moved",
+        (ROUTING + "rerouter:Rerouter.advance", "= connection.is_loading", "= False"),
+        SLOW + "a_bulk_load_outlasts_the_migration_of_its_own_slot",
+    ),
+    rule(
+        "popped-element-refused",
+        "a backlog refuses to put back an element that was popped for a closed connection",
+        (
+            "rafter_kv.server.dispatch.blocking:BlockedCommand._put_back",
+            "is_loading = True",
+            "is_loading = False",
+        ),
+        EVENTS + "an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue",
+    ),
+)
+
+BATCHES = (
+    rule(
+        "batch-takes-whole-queue",
+        "a batch takes commands whatever they cost",
+        (BATCH_PACE + "fitting", " and filled < 1.0", ""),
+        LOAD + "a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt[one node]",
+    ),
+    rule(
+        "batch-never-shrinks",
+        "batches of slow commands stay too long",
+        (BATCH_PACE + "_shrink", "for at in named:", "for at in ():"),
+        SLOW + "batches_of_slow_scripts_shrink_so_that_others_get_their_turn",
+    ),
+    rule(
+        "batch-never-grows",
+        "batches of quick scripts keep their first size",
+        (BATCH_PACE + "_grow", "if factor > 1.0:", "if False:"),
+        LOAD + "a_slow_disk_shrinks_no_window_or_batch",
+    ),
+    rule(
+        "batch-long-while-clients-give-up",
+        "batches stay long although clients are about to time out",
+        (BATCH_PACE + "learn", "now_seconds < self.refused_seconds + _LOAD_SECONDS", "False"),
+        SLOW + "batches_of_a_bulk_load_get_short_for_a_client_with_a_short_timeout",
+    ),
+)
+
+BACKLOGS = (
+    rule(
+        "backlog-unnoticed",
+        "a saturated leader counts as a missing one, and no rule of its queue applies",
+        (BACKLOG + "has_backlog", "return now_seconds <", "return False and now_seconds <"),
+        LOAD + "a_burst_is_served_at_capacity_and_ends[one node]",
+    ),
+    rule(
+        "backlog-refuses-nobody",
+        "single commands wait in a backlog beyond their timeout",
+        (BACKLOG + "sweep", "if late_count:", "if False:"),
+        LOAD + "a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt[one node]",
+    ),
+    rule(
+        "nobody-passes-loaders",
+        "single commands wait behind all long pipelines",
+        (BACKLOG + "sweep", "pace.filled <= _PASSING_SHARE_MAX", "False"),
+        LOAD + "a_bulk_load_only_takes_its_time[one node]",
+    ),
+    rule(
+        "batch-leaves-without-time",
+        "a batch that has queued for long times out in flight",
+        (BACKLOG + "grant_time", "min(now_seconds + seconds,", "min(now_seconds,"),
+        LOAD + "a_bulk_load_only_takes_its_time[six routers]",
+    ),
+    rule(
+        "recall-not-awaited",
+        "batches that wait for locks at a saturated leader time out in doubt",
+        (BACKLOG + "awaits_recall", "if route.main is None or", "if True or"),
+        SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",
+    ),
+    rule(
+        "stall-ends-load",
+        "long pipelines fail at a short stall, since the queue has used up their time",
+        (BACKLOG + "carry_over", "if now_seconds < end_seconds:", "if False:"),
+        EVENTS + "a_bulk_load_outlasts_a_stall_that_is_shorter_than_the_timeout",
+    ),
+    rule(
+        "load-waits-for-ever",
+        "long pipelines wait although their leader makes no progress",
+        (BACKLOG + "carry_over", "route.progress_seconds + route", "now_seconds + route"),
+        LOAD + "a_bulk_load_does_not_wait_beyond_the_timeout_for_one_long_script",
+    ),
+    rule(
+        "write-sent-too-late",
+        "behind long work, a write leaves too late to be handed back",
+        (ROUTER + "_refuse_late", "if count:", "if False:"),
+        BYSTANDERS + "behind_long_work_no_write_is_sent_too_late_to_be_given_back",
+    ),
+)
+
+PROGRESS = (
+    rule(
+        "progress-gives-writes-no-time",
+        "writes in flight time out in doubt while their leader works through those before them",
+        (BACKLOG + "note_progress", "if not each.is_read:", "if False:"),
+        LOAD + "a_first_batch_that_outlasts_the_timeout_leaves_no_outcome_in_doubt",
+    ),
+    rule(
+        "loaders-are-bystanders",
+        "long pipelines in flight fail while their leader works for others",
+        (ROUTING + "bystanders:Owners.add_waiting", "in owners:", "in ():"),
+        SLOW + "a_long_pipeline_waits_for_the_slow_scripts_of_another_client_in_its_batch",
+    ),
+    rule(
+        "late-load-not-requeued",
+        "long pipelines fail when their leader hands them back",
+        (BACKLOG + "requeue_late", "if not is_moving or", "if True or"),
+        SLOW + "long_pipelines_at_several_nodes_wait_for_each_others_slow_scripts",
+    ),
+    rule(
+        "leader-keeps-late-write",
+        "a leader executes a write after its client has timed out",
+        (LEADER + "report_queue", "elif has_level and is_free", "elif False and is_free"),
+        SLOW + "a_write_behind_the_slow_batch_of_another_node_is_refused_before_its_timeout",
+    ),
+    rule(
+        "leader-refuses-waiting-write",
+        "a leader refuses a write whose router still waits for it",
+        (LEADER + "report_queue", "if not is_free and", "if False and"),
+        LOAD + "a_bulk_load_waits_even_if_its_first_batches_outlast_the_timeout",
+    ),
+    rule(
+        "applying-falls-behind",
+        "a saturated loop takes on work faster than it applies entries",
+        ("rafter_core.slices:Slices._turn", "if self.keeps_up:", "if False:"),
+        "tests/core/test_slices.py::"
+        "test_a_queue_keeps_half_of_a_slow_loop_but_does_not_double_a_single_pause",
+    ),
+)
+
+CROSS_GROUP = (
+    rule(
+        "transaction-in-vain",
+        "a cross-group transaction starts although its client will not wait for it",
+        (ROUND_PACE + "refusal", "if self._is_moving() and", "if False and"),
+        LOAD + "a_burst_is_served_at_capacity_and_ends[across groups]",
+    ),
+    rule(
+        "commit-never-shrinks",
+        "interactive commits stay long although clients are about to time out",
+        (ROUND_PACE + "note_commit", "if seconds > target_seconds and", "if False and"),
+        LOAD + "a_burst_is_served_at_capacity_and_ends[across groups]",
+    ),
+    rule(
+        "transaction-of-load-expires",
+        "the transactions of a long pipeline time out while others commit",
+        (ROUND_PACE + "renew", "if has_hope and", "if False and"),
+        SCRIPTS + "a_load_waits_for_a_long_transaction_only_while_that_runs_once",
+    ),
+    rule(
+        "refused-scripts-of-load-fail",
+        "the scripts of a long pipeline fail when they have waited in vain for their group",
+        (
+            TRANSACTIONS + "coordinator:Coordinator._scripts_sent",
+            "transaction.source.is_loading",
+            "False",
+        ),
+        SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",
+    ),
+    rule(
+        "scripts-joined-whatever-they-cost",
+        "the slow scripts of a long pipeline form one transaction",
+        (CONNECTION + "dispatcher:submit_scripts", "filled >= 1 or ", ""),
+        SCRIPTS + "loads_of_slow_scripts_get_no_error_and_cause_none[one group]",
+    ),
+    rule(
+        "long-transaction-shares-commit",
+        "others time out in the commit of a long MULTI",
+        (TRANSACTIONS + "script_costs:ScriptCosts.is_long", ">= _LONG_SHARE", "< 0"),
+        SLOW + "a_long_transaction_runs_once_and_gets_no_script_before_it_refused",
+    ),
+)
+
+EARLY_REFUSALS = (
+    rule(
+        "queued-in-vain",
+        "a queued command is executed although its client will not wait for it",
+        (BACKLOG + "_refuse_hopeless", "if True in verdicts.values():", "if False:"),
+        REFUSALS + "a_long_pipeline_whose_client_waits_is_refused_before_its_timeout",
+    ),
+    rule(
+        "no-refusal-on-arrival",
+        "a request queues before it is refused, so its pool opens more connections",
+        (ROUTER + "_is_in_vain", "if route is None or", "if True or"),
+        LOAD + "a_pool_is_refused_on_arrival_so_it_needs_few_connections[plain]",
+    ),
+    rule(
+        "wait-for-turn-not-counted",
+        "a shard that is slow to dispatch refuses nothing, and answers nobody in time",
+        (CONNECTION + "early_refusal:_is_in_vain", "if turns.standing_seconds:", "if False:"),
+        REFUSALS + "a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends",
+    ),
+    rule(
+        "refusal-does-not-wait-for-close",
+        "a client that sends and closes is refused on arrival",
+        (
+            CONNECTION + "request_reader:RequestReader.settle_refusal",
+            "state.client is not Client.SENDING",
+            "False",
+        ),
+        LOAD + "a_client_that_sends_and_closes_is_served_while_its_application_is_refused",
+    ),
+    rule(
+        "sweep-does-not-wait-for-close",
+        "a client that sends and closes is refused in the queue",
+        (CONNECTION + "client_wait:ClientWait.is_in_vain", "asked_seconds + CLOSE_SECONDS", "0"),
+        REFUSALS + "a_client_with_a_short_timeout_has_time_to_close",
+    ),
+    rule(
+        "silent-command-refused",
+        "a command without a reply is refused, which its client cannot see",
+        (CONNECTION + "connection:RespConnection.gives_up_before", " and self._gets_replies()", ""),
+        EVENTS + "a_command_without_a_reply_is_not_refused_early",
+    ),
+    rule(
+        "refusals-not-paced",
+        "a flood of refusals takes all of a shard's time",
+        (FRONT_END + "refusal_pace:RefusalPace.add", "min(turn_seconds,", "min(0.0,"),
+        "tests/kv/server/front_end/test_refusal_pace.py::"
+        "test_a_flood_of_refusals_waits_but_not_beyond_the_patience_of_its_clients",
+    ),
+    rule(
+        "oldest-connections-first",
+        "an overloaded shard starts the connections whose clients have waited longest",
+        (ACCEPT_QUEUE + "_start_paced", "waiting.pop() if", "waiting.popleft() if"),
+        ACCEPTS + "all_are_served_and_the_newest_do_not_wait_for_the_rest",
+    ),
+    rule(
+        "departed-connections-started",
+        "an overloaded shard starts connections whose clients have left",
+        (ACCEPT_QUEUE + "_start_paced", "self._close_departed()", "pass"),
+        ACCEPTS + "a_client_that_has_left_costs_nothing_unless_it_sent_a_command",
+    ),
+)
+
+LEARNED_TIMEOUTS = (
+    rule(
+        "timeout-never-learned",
+        "a burst never ends, since all work is for clients that have gone",
+        (PATIENCE + "_Timeout.is_known", "self.votes >= _VOTES_MIN", "False"),
+        LOAD + "a_burst_is_served_at_capacity_and_ends[one node]",
+    ),
+    rule(
+        "timeout-outlasts-stall",
+        "one stall gets clients without a timeout refused for a minute",
+        (PATIENCE + "Patience.note_close", "+ MEMORY_SECONDS", "+ MEMORY_SECONDS_MAX"),
+        REFUSALS + "one_stall_gets_no_client_without_a_timeout_refused_later",
+    ),
+    rule(
+        "timeout-not-renewed",
+        "in a long burst, clients time out again every few seconds",
+        (PATIENCE + "Patience.will_give_up", "timeout.end_seconds = min(", "min("),
+        REFUSALS + "a_long_burst_is_refused_in_time_although_no_client_times_out_any_more",
+    ),
+    rule(
+        "timeout-renewed-for-ever",
+        "clients without a timeout are refused for as long as they queue",
+        (PATIENCE + "Patience.will_give_up", "timeout.last_seconds +", "now_seconds +"),
+        TIMEOUTS + "refusals_renew_a_timeout_but_not_for_ever",
+    ),
+    rule(
+        "timeout-of-all-applications",
+        "an impatient application gets others refused",
+        (PATIENCE + "application_of", ', name.translate(None, b"0123456789abcdef")', ""),
+        LOAD + "an_impatient_application_gets_no_other_refused",
+    ),
+    rule(
+        "timeout-of-older-connections",
+        "a connection from before the timeouts is refused",
+        (PATIENCE + "Patience.will_give_up", "opened_seconds >= timeout.first_seconds", "True"),
+        TIMEOUTS + "a_connection_from_before_the_timeouts_is_taken_to_be_patient",
+    ),
+    rule(
+        "timeout-of-killed-process",
+        "connections that close together reveal a timeout",
+        (PATIENCE + "_Timeout.is_known", ">= TIMEOUT_SECONDS_MIN", ">= 0"),
+        TIMEOUTS + "a_killed_process_reveals_no_timeout",
+    ),
+)
+
+_ONLY_WAITING = ABANDONED + "only_the_requests_of_clients_that_still_wait_are_executed"
+FAILOVERS = (
+    rule(
+        "abandoned-batch-sent",
+        "a batch that never left is executed for a client that has given up",
+        (ROUTING + "abandoned:drop_abandoned", "count = at + 1", "count = 0"),
+        _ONLY_WAITING + "[command]",
+    ),
+    rule(
+        "abandoned-batch-in-doubt-dropped",
+        "a batch that the old leader may have executed is taken apart, and runs twice",
+        (ROUTING + "abandoned:_is_unsent", "not outbound.unresolved", "True"),
+        ABANDONED + "a_batch_that_the_old_leader_has_logged_runs_once_beside_an_abandoned_command",
+    ),
+    rule(
+        "abandoned-input-dispatched",
+        "the held input of a client that has given up is executed",
+        (CONNECTION + "request_reader:RequestReader.resume", "connection.is_abandoned()", "False"),
+        ABANDONED + "what_a_silent_leader_has_received_is_executed_but_nothing_behind_it",
+    ),
+    rule(
+        "abandoned-transaction-begun",
+        "a transaction that has waited for earlier commands runs without them",
+        (
+            TRANSACTIONS + "coordinator:Coordinator._follow",
+            "transaction.source.is_abandoned()",
+            "False",
+        ),
+        ABANDONED + "a_command_for_a_healthy_group_is_dropped_if_it_has_waited_behind_the_failover",
+    ),
+    rule(
+        "abandoned-transaction-decided",
+        "a cross-group transaction commits for a client that has given up",
+        (TRANSACTIONS + "commit:Commit.decide", "is_decision = True", "is_decision = False"),
+        _ONLY_WAITING + "[MULTI across groups]",
+    ),
+    rule(
+        "abandoned-decision-sent-to-healthy-group",
+        "a transaction that has waited for a participant commits for a client that has given up",
+        (ROUTER + "_ready_count", "elif route.main is None and", "elif False and"),
+        ABANDONED + "a_dropped_transaction_leaves_no_lock_whichever_group_decides",
+    ),
+    rule(
+        "quick-election-unnoticed",
+        "commands of clients that have given up behind a silent leader go to its successor",
+        (
+            "rafterd.multiraft.routing.outbound:Route.has_new_term",
+            "0 <= self.waiting_term <",
+            "0 >",
+        ),
+        ABANDONED + "commands_are_dropped_however_quick_the_election_is",
+    ),
+    rule(
+        "late-close-counts-as-abandoned",
+        "a long pipeline is dropped because its paused socket has reported the close late",
+        (
+            CONNECTION + "client_wait:ClientWait.note_close",
+            "_seconds, read_seconds)",
+            "_seconds, 1)",
+        ),
+        ABANDONED + "a_close_that_a_paused_socket_reports_late_drops_nothing",
+    ),
+    rule(
+        "sender-counts-as-abandoned",
+        "a client that sends and closes loses its commands in a failover",
+        (CONNECTION + "client_wait:ClientWait.note_close", "if has_waited and", "if"),
+        ABANDONED + "a_client_that_sends_and_closes_is_served",
+    ),
+)
+
+MUTANTS = (
+    *WINDOWS, *LOADERS, *BATCHES, *BACKLOGS, *PROGRESS, *CROSS_GROUP, *EARLY_REFUSALS,
+    *LEARNED_TIMEOUTS, *FAILOVERS,
+)  # fmt: skip
