@@ -4,6 +4,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from time import monotonic
 from typing import Any, Final
 
 from rafter_core.features import STAND_INS_LEVEL
@@ -178,6 +179,7 @@ class ClientFront:
 
     def use_table(self, table: SlotTable) -> None:
         """Route commands by the new table of the rerouter."""
+        self.clients.statistics.expected_slots.note_table(self.table, table, monotonic())
         self.table, self.group_by_slot, self.groups = table, table.group_by_slot, table.groups
 
     def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:

@@ -55,7 +55,7 @@ def test_scanning_every_primary_returns_every_key_once(two_nodes: Cluster) -> No
 
 def misses_a_node(node: Node) -> bool:
     with connect(node.client_port) as client:
-        return "fail?" in str(client.cluster("NODES"))
+        return ",fail" in str(client.cluster("NODES"))
 
 
 def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path) -> None:
@@ -70,6 +70,40 @@ def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path
             wait_for(partial(misses_a_node, node), f"node {node.node} notices")
         assert sorted(client.scan_iter()) == sorted(key.encode() for key in KEYS)
         client.close()
+
+
+def test_replicas_list_all_keys_and_a_dead_one_is_marked_as_failed(tmp_path: Path) -> None:
+    keys = sorted(key.encode() for key in KEYS)
+    with running_cluster(tmp_path, 3, groups=1) as cluster:
+        leader = cluster[wait_for(lambda: cluster.leader_of(1))]
+        with RedisCluster(host=HOST, port=leader.client_port) as client:
+            client.mset_nonatomic(dict.fromkeys(keys, "v"))
+            assert len(client.get_replicas()) == 2
+            for replica in client.get_replicas():
+                assert sorted(client.scan_iter(target_nodes=replica)) == keys
+                assert sorted(client.keys(target_nodes=replica)) == keys
+                assert client.dbsize(target_nodes=replica) == len(keys)
+        lost = cluster[leader.node % 3 + 1]
+        lost.kill()
+        address = f"{HOST}:{lost.client_port + 1}"
+        with connect(leader.client_port) as plain:
+            wait_for(lambda: plain.cluster("NODES")[address]["flags"] == "slave,fail")
+
+
+def test_after_a_migration_only_its_source_and_target_list_a_tag(tmp_path: Path) -> None:
+    tag = next(tag for n in range(99) if group_by_slot(4)[slot_of(tag := b"{%d}" % n)] == 1)
+    with running_cluster(tmp_path, 1, shards=4, groups=4) as cluster:
+        port = cluster[1].client_port
+        with connect(port) as client:
+            client.set(tag, "v")
+            client.execute_command("RAFTER.RESHARD", "MOVE", 2, slot_of(tag))
+
+        def count(shard: int, command: str) -> int:
+            with connect(port + 1 + shard) as of_shard:
+                return len([*getattr(of_shard, command)(tag + b"*")])
+
+        wait_for(lambda: [count(shard, "keys") for shard in range(4)] == [0, 0, 1, 0])
+        assert [count(shard, "scan_iter") for shard in range(4)] == [0, 1, 1, 0]
 
 
 def lead(cluster: Cluster, group: int, node: Node) -> None:

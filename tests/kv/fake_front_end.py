@@ -219,7 +219,8 @@ class FakeFrontEnd:
 
     def move(self, slots: Iterable[int], target: int) -> None:
         """Migrate slots at once. Pending commands get MOVED, so they must be ones that replan."""
-        self.table = self.table.with_moved(self.table.epoch + 1, slots, target)
+        old, self.table = self.table, self.table.with_moved(self.table.epoch + 1, slots, target)
+        self.clients.statistics.expected_slots.note_table(old, self.table, time.monotonic())
         self.group_by_slot, self.groups = self.table.group_by_slot, self.table.groups
         self.keyspaces[target] = self.databases.setdefault(target, Databases()).first
         self.lanes.transactions.setdefault(target, Transactions())

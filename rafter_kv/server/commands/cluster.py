@@ -94,7 +94,7 @@ def _shared_port_line(topology: Topology) -> bytes | None:
     """
     view = topology.view
     own = topology.shards.get((view.node, view.shard))
-    if own is None or own in topology.replicas() or len(topology.served[own]) == len(view.groups):
+    if own is None or own in topology.primaries or len(topology.served[own]) == len(view.groups):
         return None
     port = next(node.port for node in view.nodes if node.node == view.node)
     identity = shard_identity(view.cluster_id, view.node, -1)
@@ -112,7 +112,7 @@ def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
     known = {shard.identity: shard for shard in topology.served}
     if identity not in known:
         return f"-ERR Unknown node {quoted(command[2])}"
-    followed = topology.replicas()
+    followed = topology.primaries
     if known[identity] in followed:
         return "-ERR The specified node is not a master"
     return [
@@ -122,12 +122,22 @@ def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
     ]
 
 
+def _failure_flag(shard: ShardAddress, groups: list[GroupView]) -> bytes:
+    """Return the flag for a shard's health. Clients ignore `fail?`, and leave a node at `fail`.
+
+    An unreachable leader is only suspected, since it may still have its majority.
+    """
+    if shard.is_reachable:
+        return b""
+    return b",fail?" if any(group.leader == shard.node for group in groups) else b",fail"
+
+
 def _lines(
     connection: ClientConnection, topology: Topology
 ) -> Iterator[tuple[ShardAddress, bytes]]:
     """Yield each shard with its line in CLUSTER NODES."""
     view = topology.view
-    followed = topology.replicas()
+    followed = topology.primaries
     for shard, groups in topology.served.items():
         myself = b"myself," if (shard.node, shard.shard) == (view.node, view.shard) else b""
         primary = followed.get(shard)
@@ -136,7 +146,7 @@ def _lines(
         fields = [
             shard.identity,
             f"{shard.host}:{shard.port}@{shard.peer_port}".encode(),
-            myself + (role if shard.is_reachable else role + b",fail?"),
+            myself + role + _failure_flag(shard, groups),
             b"-" if primary is None else primary.identity,
             b"0 0 %d %b" % (epoch, b"connected" if shard.is_reachable else b"disconnected"),
         ]
@@ -150,7 +160,7 @@ def _lines(
 def _shards(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.note_topology()
     topology = _announced(connection)
-    followed = topology.replicas()
+    followed = topology.primaries
     members = {shard: [shard] for shard in topology.served if shard not in followed}
     for replica, primary in followed.items():
         members[primary].append(replica)
@@ -214,7 +224,7 @@ def _my_shard_id(connection: ClientConnection, _command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
     view = topology.view
     own = shard_identity(view.cluster_id, view.node, view.shard)
-    followed = {replica.identity: shard.identity for replica, shard in topology.replicas().items()}
+    followed = {replica.identity: shard.identity for replica, shard in topology.primaries.items()}
     return followed.get(own, own)
 
 

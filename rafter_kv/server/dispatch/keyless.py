@@ -4,6 +4,7 @@ Most, such as DBSIZE and SCAN, go to all groups only on the port that all shards
 own port they go to the groups that the shard stands for: cluster clients ask every shard and join
 the replies. Such a client would miss a group that moves to a shard which has already replied. So
 while any group has no leader within reach, every shard waits for that group before it replies.
+As in Redis, a shard that is listed as a replica reads the groups of its primary.
 
 Writes to several groups are transactions, so that no key escapes them by moving to another group.
 """
@@ -27,11 +28,9 @@ from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.server.front_end.discovery.topology import (
-    ClusterView,
+    followed_groups,
     groups_in_doubt,
-    has_primary_per_group,
     own_groups,
-    possibly_former_groups,
 )
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     RepeatedGather,
@@ -43,8 +42,10 @@ from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of_pattern
 
 if TYPE_CHECKING:
+    from rafter_kv.server.front_end.discovery.expected_slots import ClientHost
     from rafter_kv.server.front_end.front_end import Groups
-    from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, ReplySlot
+    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+    from rafter_kv.slot_table import SlotTable
 
 _TAG_SEARCH_BYTES: Final = 64 << 10
 
@@ -91,8 +92,11 @@ def _of_shard(
     if (is_flush or len(view.groups) == 1) and source.listed_slots == ALL_SLOTS:
         return sorted({each.group for each in view.groups})
     groups = {*own_groups(view)}
-    if spec.routing in (Routing.WALK, Routing.CURSOR):
-        groups |= _former_groups(front_end, view, spec, command, source, bool(groups))
+    is_primary = bool(groups)
+    if not is_primary and not spec.is_write:
+        groups = followed_groups(view)
+    if spec.routing in (Routing.WALK, Routing.CURSOR) and source.client_host is not None:
+        groups |= _former_groups(table, spec, command, source.client_host, is_primary)
     is_scan = spec.routing is Routing.CURSOR  # which adds the slots itself after a migration
     if (is_flush or spec.routing is Routing.WALK) if table.epoch else is_scan:
         for first, last in expected_slots(source):
@@ -101,33 +105,26 @@ def _of_shard(
 
 
 def _former_groups(
-    front_end: Groups,
-    view: ClusterView,
-    spec: CommandSpec,
-    command: list[bytes],
-    source: CommandSource,
-    is_primary: bool,
+    table: SlotTable, spec: CommandSpec, command: list[bytes], host: ClientHost, is_primary: bool
 ) -> set[int]:
-    """Return the groups that a listing adds for clients that have missed a leader change.
+    """Return the groups that a listing adds for clients that have missed a change of topology.
 
-    SCAN may repeat keys, so it adds them on suspicion. KEYS needs evidence.
+    SCAN may repeat keys, so it adds what the shard has stood for within a day. At a primary, KEYS
+    needs evidence: the host still sends keys of the group. The slots that have migrated away count
+    only for a client that may ask no other shard for them: it names a tag, or has lost a primary.
     """
-    table, host, now_seconds = front_end.table, source.client_host, monotonic()
-    listed = {*table.groups} & host.expected.stood_in_for(now_seconds) if host else set()
-    if host is not None:  # a restarted shard may have stood in for a group in its first term
-        listed |= {group for group in table.groups if host.expected.has_led(group, now_seconds)}
-    former = {*table.groups} if table.epoch else possibly_former_groups(view) | listed
+    expected, now_seconds = host.expected, monotonic()
     is_scan, tag_slot = spec.routing is Routing.CURSOR, _slot_of_listing(spec, command)
-    if tag_slot is not None:
-        group = table.group_by_slot[tag_slot]
-        is_stale = not is_primary or (
-            host is not None and host.expected.is_misdirected(host.address, group, now_seconds)
-        )
-        return former & {group} if is_scan or is_stale else set()
-    if not is_primary:
-        # If no shard leads two groups, a client that takes this one for a primary lacks another.
-        return former if is_scan or has_primary_per_group(view) else set()
-    return listed if is_scan else set()
+    if is_primary and tag_slot is None:
+        return {g for g in table.groups if is_scan and expected.has_stood_for(g, now_seconds)}
+    first, last = ALL_SLOTS[0] if tag_slot is None else (tag_slot, tag_slot)
+    asked = {*table.group_by_slot[first : last + 1]}
+    groups = {group for group in asked if expected.is_misdirected(host.address, group, now_seconds)}
+    if is_scan or not is_primary:
+        groups.update(group for group in asked if expected.has_stood_for(group, now_seconds))
+        for lost_first, lost_last in expected.lost_slots(now_seconds):
+            groups.update(table.group_by_slot[max(first, lost_first) : min(last, lost_last) + 1])
+    return groups
 
 
 def _slot_of_listing(spec: CommandSpec, command: list[bytes]) -> int | None:

@@ -2,7 +2,7 @@
 
 A shard forwards commands instead of replying MOVED, so a cluster client may keep an old layout for
 as long as it runs. The keys that it sends show that layout. Its connections come and go, so this is
-remembered by host. A host that has sent nothing may expect any group that the shard has led.
+remembered by host. A host that has sent nothing may expect any slot that the shard has had.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import Final, NamedTuple
 
-from rafter_kv.data.commands.scan_walks import Slots, joined, slots_of_groups
+from rafter_kv.data.commands.scan_walks import ALL_SLOTS, Slots, joined, slots_of_groups
 from rafter_kv.slot_table import SlotTable
 
 ENTRIES_MAX: Final = 16_384
@@ -28,6 +28,7 @@ class ExpectedSlots:
         self._sent_long: OrderedDict[tuple[str, int], float] = OrderedDict()
         self._led_until: dict[int, float] = {}
         self._stood_in_at: dict[int, float] = {}
+        self._lost_at: OrderedDict[tuple[int, int], float] = OrderedDict()
 
     def note_leader(self, group: int, is_here: bool, now_seconds: float) -> None:
         """Record whether the shard leads a group from now on."""
@@ -36,22 +37,38 @@ class ExpectedSlots:
         elif self._led_until.get(group) == _LEADING:
             self._led_until[group] = now_seconds
 
-    def note_restart(self, group: int, now_seconds: float) -> None:
-        """Record a group that the shard may have led before it started."""
+    def note_restart(self, table: SlotTable, group: int, now_seconds: float) -> None:
+        """Record a group that the shard may have led before it started, with unknown slots."""
         self._led_until.setdefault(group, now_seconds)
+        if table.epoch:
+            self._note_lost(ALL_SLOTS[0], now_seconds)
+
+    def note_table(self, old: SlotTable, new: SlotTable, now_seconds: float) -> None:
+        """Record the ranges that a migration has changed, of groups that the shard stood for."""
+        for group, first, last in {*old.ranges} - {*new.ranges}:
+            if self.has_stood_for(group, now_seconds):
+                self._note_lost((first, last), now_seconds)
+
+    def _note_lost(self, slots: tuple[int, int], now_seconds: float) -> None:
+        self._lost_at[slots] = now_seconds
+        self._lost_at.move_to_end(slots)
+        if len(self._lost_at) > ENTRIES_MAX:
+            self._lost_at.popitem(last=False)
 
     def note_stand_in(self, group: int, now_seconds: float) -> None:
         """Record that the shard was listed as the primary of a group without a known leader."""
         self._stood_in_at[group] = now_seconds
 
-    def stood_in_for(self, now_seconds: float) -> set[int]:
-        """Return the groups of `note_stand_in` within MEMORY_SECONDS."""
-        since_seconds = now_seconds - MEMORY_SECONDS
-        return {group for group, seconds in self._stood_in_at.items() if seconds > since_seconds}
+    def has_stood_for(self, group: int, now_seconds: float) -> bool:
+        """Return whether the shard may have been a group's primary within MEMORY_SECONDS."""
+        led_seconds = self._led_until.get(group, -_LEADING)
+        listed_seconds = self._stood_in_at.get(group, -_LEADING)
+        return now_seconds - max(led_seconds, listed_seconds) < MEMORY_SECONDS
 
-    def has_led(self, group: int, now_seconds: float) -> bool:
-        """Return whether the shard may have led a group within MEMORY_SECONDS."""
-        return now_seconds - self._led_until.get(group, -_LEADING) < MEMORY_SECONDS
+    def lost_slots(self, now_seconds: float) -> Slots:
+        """Return the slots that may have migrated from such a group within MEMORY_SECONDS."""
+        since_seconds = now_seconds - MEMORY_SECONDS
+        return joined(slots for slots, seconds in self._lost_at.items() if seconds > since_seconds)
 
     def is_misdirected(self, host: str, group: int, now_seconds: float) -> bool:
         """Return whether a host has recently sent a key of a group that was led elsewhere."""

@@ -74,7 +74,8 @@ class Topology:
     """The shards of a cluster view, and the shard that stands for each group. Made for one reply.
 
     In Redis a node has one role. So a shard that stands for a group is not listed as a replica of
-    other groups: some clients would take it for a replica, and send it no more commands.
+    other groups: some clients would take it for a replica, and send it no more commands. And a
+    replica has one primary, whose keys it lists: the shard that stands for its first group.
     """
 
     def __init__(self, view: ClusterView) -> None:
@@ -102,11 +103,20 @@ class Topology:
             if standing is not None:
                 self._stands[group.group] = standing
                 self.served[standing].append(group)
+        self.primaries: dict[ShardAddress, ShardAddress] = {}
+        """The replicas, each with the shard that is reported as its primary."""
+        for group in view.groups:
+            for holder in self._holders(group):
+                if not self.served[holder]:
+                    self.primaries.setdefault(holder, self._stands[group.group])
 
     def _holder(self, group: GroupView, node: int) -> ShardAddress | None:
         """Return the shard of a node that holds the group; None if the node is not in the view."""
         count = self._shard_counts.get(node)
         return None if count is None else self.shards[node, group.group % count]
+
+    def _holders(self, group: GroupView) -> list[ShardAddress]:
+        return [shard for node in group.replicas if (shard := self._holder(group, node))]
 
     def _standing(self, group: GroupView) -> ShardAddress | None:
         """Return the leader's shard, or the first that can be reached while there is no leader."""
@@ -114,29 +124,19 @@ class Topology:
             shard = self._holder(group, group.leader)
             if shard is not None:
                 return shard
-        shards = [shard for node in group.replicas if (shard := self._holder(group, node))]
-        return min(shards, key=lambda shard: not shard.is_reachable, default=None)
+        return min(self._holders(group), key=lambda shard: not shard.is_reachable, default=None)
 
     def listed(self, group: GroupView) -> list[ShardAddress]:
         """Return the shard that stands for the group, and then its replicas; maybe none."""
         first = self._stands.get(group.group)
         if first is None:
             return []
-        holders = (self._holder(group, node) for node in group.replicas)
-        return [first, *(shard for shard in holders if shard and not self.served[shard])]
+        return [first, *(s for s in self._holders(group) if self.primaries.get(s) == first)]
 
     def stand_ins(self) -> dict[int, ShardAddress]:
         """Return the shards that stand for a group without leading it, by group."""
         leaders = {each.group: each.leader for each in self.view.groups}
         return {group: each for group, each in self._stands.items() if each.node != leaders[group]}
-
-    def replicas(self) -> dict[ShardAddress, ShardAddress]:
-        """Return the replicas, each with the shard that is reported as its primary."""
-        followed: dict[ShardAddress, ShardAddress] = {}
-        for group in self.view.groups:
-            for shard in self.listed(group)[1:]:
-                followed.setdefault(shard, self._stands[group.group])
-        return followed
 
 
 def own_groups(view: ClusterView) -> list[int]:
@@ -146,19 +146,12 @@ def own_groups(view: ClusterView) -> list[int]:
     return [] if shard is None else sorted({group.group for group in topology.served[shard]})
 
 
-def possibly_former_groups(view: ClusterView) -> set[int]:
-    """Return the groups that the local shard may once have led, also before a restart.
-
-    A group in its first term has had no other leader.
-    """
-    count = next((len(each.shard_ports) for each in view.nodes if each.node == view.node), 1)
-    changed = {each.group for each in view.groups if each.term != 1}
-    return {group for group in changed if group % count == view.shard % count}
-
-
-def has_primary_per_group(view: ClusterView) -> bool:
-    """Return whether no shard stands for more than one group."""
-    return all(len({each.group for each in led}) <= 1 for led in Topology(view).served.values())
+def followed_groups(view: ClusterView) -> set[int]:
+    """Return the groups of the local shard's primary; none unless it is listed as a replica."""
+    topology = Topology(view)
+    shard = topology.shards.get((view.node, view.shard))
+    primary = None if shard is None else topology.primaries.get(shard)
+    return set() if primary is None else {group.group for group in topology.served[primary]}
 
 
 def groups_in_doubt(view: ClusterView) -> list[int]:

@@ -168,6 +168,42 @@ def test_an_unreachable_node_is_shown_as_failed_and_not_listed_as_a_replica() ->
         assert b"cluster_" + field + b"\r\n" in info
 
 
+def roles(view: ClusterView) -> dict[bytes, tuple[bytes, bytes]]:
+    """Return the flags and the primary of each shard in CLUSTER NODES."""
+    text = ask(b"NODES", view=view)
+    assert isinstance(text, bytes)
+    return {line[0]: (line[2], line[3]) for line in map(bytes.split, text.splitlines())}
+
+
+def test_an_unreachable_shard_that_leads_nothing_has_failed_in_every_view() -> None:
+    one, two, three = VIEW.nodes
+    view = VIEW._replace(
+        nodes=(one, two._replace(is_reachable=False), three._replace(is_reachable=False)),
+        groups=(GroupView(1, 0, 16383, leader=1, term=3, replicas=(1, 2)),),
+    )
+    primary, replica, empty = (shard_identity(5, *place) for place in ((1, 1), (2, 0), (3, 0)))
+    assert roles(view)[replica] == (b"slave,fail", primary)
+    assert roles(view)[empty] == (b"master,fail", b"-")
+    assert b" slave,fail %b " % primary in str(ask(b"REPLICAS", primary, view=view)).encode()
+    assert health(view)[replica] == health(view)[empty] == {b"fail"}
+    assert ask(b"SLOTS", view=view) == [[0, 16383, address(1, 1)]]
+
+
+def test_a_replica_has_the_same_one_primary_in_slots_and_nodes() -> None:
+    """It lists that primary's keys, so a client must not take it for the replica of another."""
+    view = VIEW._replace(
+        groups=(
+            GroupView(1, 0, 8191, leader=1, term=1, replicas=(1, 2, 3)),
+            GroupView(2, 8192, 16383, leader=2, term=1, replicas=(2, 3)),
+        )
+    )
+    assert roles(view)[shard_identity(5, 3, 0)] == (b"slave", shard_identity(5, 1, 1))
+    assert ask(b"SLOTS", view=view) == [
+        [0, 8191, address(1, 1), address(3, 0)],
+        [8192, 16383, address(2, 0)],
+    ]
+
+
 def test_shards_name_the_kind_of_their_port() -> None:
     nodes = tuple(node._replace(has_tls=True) for node in VIEW.nodes)
     for view, kind, other in (

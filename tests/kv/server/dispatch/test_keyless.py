@@ -1,8 +1,10 @@
 from collections.abc import Iterator
+from time import monotonic
 
 import pytest
 import redis
 
+from rafter_kv.server.front_end.discovery.expected_slots import MEMORY_SECONDS
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.support.raw_client import RawClient, request
@@ -15,6 +17,24 @@ OWN = [2, 4, 6]
 
 def keys_of(groups: list[int]) -> list[bytes]:
     return [b"key of %d" % group for group in groups]
+
+
+def tag_of(group: int) -> bytes:
+    owners = group_by_slot(GROUPS)
+    return next(b"{%d}" % n for n in range(99) if owners[slot_of(b"%d" % n)] == group)
+
+
+def store_tags(front_end: FakeFrontEnd) -> None:
+    """Leave one key in each group, which has a slot of that group and so stays in a migration."""
+    for group, keyspace in front_end.keyspaces.items():
+        keyspace.remove(b"key of %d" % group)
+        keyspace.put(tag_of(group), b"v")
+
+
+def restart(front_end: FakeFrontEnd, seconds_ago: float = 0.0) -> None:
+    expected = front_end.clients.statistics.expected_slots
+    for group in OWN:
+        expected.note_restart(front_end.table, group, monotonic() - seconds_ago)
 
 
 @pytest.fixture
@@ -55,18 +75,34 @@ def test_the_shared_port_answers_for_all_groups(front_end: FakeFrontEnd) -> None
         assert client.dbsize() == 0
 
 
-def test_a_shard_that_leads_nothing_lists_what_it_may_have_led_and_takes_no_flush(
-    front_end: FakeFrontEnd, shard: FakeServer
+@pytest.mark.parametrize("has_split", [False, True])
+def test_a_replica_reads_the_keys_of_its_primary_and_takes_no_flush(
+    front_end: FakeFrontEnd, shard: FakeServer, has_split: bool
 ) -> None:
-    front_end.leaders = dict.fromkeys(front_end.groups, 2)
+    front_end.leaders = {group: 3 if group == 4 else 2 for group in front_end.groups}
+    store_tags(front_end)
+    keys = [tag_of(2), tag_of(6)]
+    if has_split:
+        front_end.move([0], 3)
     with redis.Redis(port=shard.port) as client:
-        assert client.scan()[1] == keys_of(OWN)
-        assert client.keys() == [], "the client may know all primaries"
+        assert sorted(client.scan_iter()) == sorted(client.keys()) == sorted(keys)
+        assert client.dbsize() == 2
+        assert client.randomkey() in keys
+        assert client.pipeline().keys().dbsize().execute() == [keys, 2]
         front_end.submitted.clear()
-        assert client.dbsize() == 0
         with pytest.raises(redis.ReadOnlyError):
             client.flushdb()
     assert front_end.submitted == []
+
+
+def test_a_replica_also_lists_what_it_may_have_led(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.leaders = {group: 3 if group == 4 else 2 for group in front_end.groups}
+    restart(front_end)
+    with redis.Redis(port=shard.port) as client:
+        assert client.scan()[1] == client.keys() == keys_of(OWN)
+        assert client.dbsize() == 2
 
 
 def test_a_shard_waits_for_the_groups_of_a_lost_node_which_it_may_lead_next(
@@ -121,7 +157,8 @@ def test_the_former_leader_of_the_only_group_still_answers_for_it_on_older_conne
     with redis.Redis(port=shard.port) as older, redis.Redis(port=shard.port) as newer:
         older.ping()
         front_end.leaders[2] = 3
-        assert newer.dbsize() == 0
+        with pytest.raises(redis.ReadOnlyError):
+            newer.flushall()
         assert older.dbsize() == len(older.keys()) == len(older.scan()[1]) == GROUPS
         assert older.flushall()
     assert front_end.keyspaces[2].key_count == 0
@@ -168,11 +205,6 @@ def test_a_client_with_the_new_layout_gets_only_the_keys_of_the_shard(
         assert sorted(client.keys()) == sorted(client.scan_iter()) == own
 
 
-def tag_of(group: int) -> bytes:
-    owners = group_by_slot(GROUPS)
-    return next(b"{%d}" % n for n in range(99) if owners[slot_of(b"%d" % n)] == group)
-
-
 def test_only_scan_covers_a_used_group_whose_leader_has_moved(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
@@ -191,6 +223,7 @@ def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
     front_end: FakeFrontEnd, shard: FakeServer, count: int
 ) -> None:
     front_end.leaders[4] = 2
+    restart(front_end)
     for group in (3, 4):
         front_end.keyspaces[group].put(tag_of(group), b"v")
     with redis.Redis(port=shard.port) as client:
@@ -199,8 +232,46 @@ def test_a_restarted_shard_lists_the_keys_of_a_tag_that_it_may_have_led(
             assert [*client.scan_iter(pattern, count=1)] == keys
             assert client.keys(pattern) == [], "the client may ask the leader too"
             client.mget([tag_of(group)] * count)
-            assert client.keys(pattern) == keys
-            assert client.pipeline().keys(pattern).execute() == [keys]
+            assert client.keys(pattern) == [tag_of(group)]
+            assert client.pipeline().keys(pattern).execute() == [[tag_of(group)]]
+
+
+def scan_tag(shard: FakeServer, tag: bytes) -> list[bytes]:
+    with redis.Redis(port=shard.port) as client:
+        return [*client.scan_iter(tag + b"*")]
+
+
+@pytest.mark.parametrize("has_split", [False, True])
+@pytest.mark.parametrize("seconds_ago", [None, MEMORY_SECONDS])
+def test_scan_leaves_a_tag_to_its_primary_unless_the_shard_had_it_lately(
+    front_end: FakeFrontEnd, shard: FakeServer, has_split: bool, seconds_ago: float | None
+) -> None:
+    front_end.leaders[4] = 2
+    store_tags(front_end)
+    if has_split:
+        front_end.move([0], 3)
+    if seconds_ago is not None:
+        restart(front_end, seconds_ago)
+    assert [scan_tag(shard, tag_of(group)) for group in (2, 3, 4)] == [[tag_of(2)], [], []]
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("is_primary", [False, True])
+def test_scan_finds_a_tag_that_has_migrated_for_a_client_that_has_sent_no_key(
+    front_end: FakeFrontEnd, shard: FakeServer, is_restarted: bool, is_primary: bool
+) -> None:
+    tag = tag_of(4)
+    store_tags(front_end)
+    if not is_restarted:
+        front_end.clients.statistics.expected_slots.note_leader(4, True, monotonic())
+    front_end.move([slot_of(tag)], 3)
+    if is_restarted:
+        restart(front_end)
+    if not is_primary:
+        front_end.leaders = dict.fromkeys(front_end.groups, 2)
+    assert scan_tag(shard, tag) == [tag]
+    with redis.Redis(port=shard.port) as client:
+        assert client.keys().count(tag) == (0 if is_primary else 1)
 
 
 def test_keys_is_complete_for_a_client_that_certainly_lacks_a_primary(

@@ -40,7 +40,7 @@ def test_a_shard_that_represents_a_group_is_not_listed_as_a_replica() -> None:
     topology = Topology(VIEW)
     listed = [[(s.node, s.shard) for s in topology.listed(group)] for group in VIEW.groups]
     assert listed == [[(1, 1)], [(2, 0), (1, 0)], [(1, 1)]]
-    assert {(s.node, s.shard) for s in topology.replicas()} == {(1, 0)}
+    assert {(s.node, s.shard) for s in topology.primaries} == {(1, 0)}
 
 
 def test_identities_are_forty_digits_and_differ() -> None:
