@@ -1,7 +1,7 @@
 """Dialling: connects to a shard of another node, with TLS and handshake.
 
-The host name is resolved for each connection. There are two deadlines: one for the TCP connection,
-and one for TLS and the handshake together.
+The host name is resolved for each connection. The look-up has a deadline, the TCP connection to each
+of its addresses has one, and TLS and the handshake have one together.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ from rafter_transport.handshake import (
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
 from rafter_transport.link import SocketLink
 from rafter_transport.liveness import KEEPALIVE
+from rafter_transport.names import Resolver
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
 
@@ -30,6 +31,8 @@ for a timeout, a UnicodeError for a host name that cannot be encoded."""
 
 Connect = Callable[[Callable[[], SocketLink], str, int], Awaitable[object]]
 """Makes a connection; by default it is `loop.create_connection(factory, host, port)`."""
+
+_RESOLVER = Resolver()
 
 
 class Dialled(NamedTuple):
@@ -61,20 +64,16 @@ async def dial(
     for a shard without a port; then the connection is closed, and `on_lost` is not called.
     """
     host, port = address or registry.peer_address(node, shard)
-    attempt = _Attempt(format_address(host, port), tls, on_lost, loop)
+    untried = [*await _RESOLVER.look_up(host)]
+    while True:
+        attempt = _Attempt(format_address(host, port), tls, on_lost, loop)
+        try:
+            await attempt.open(untried.pop(0), port, limits.connect_seconds, connect)
+            break
+        except OSError:
+            if not untried:
+                raise
     link = attempt.link
-    try:
-        async with asyncio.timeout(limits.connect_seconds):
-            if connect is None:
-                await loop.create_connection(lambda: cast("asyncio.Protocol", link), host, port)
-            else:
-                await connect(lambda: link, host, port)
-    except BaseException as error:
-        link.abort()
-        link.forget_owner()
-        if isinstance(error, TimeoutError):
-            raise TimeoutError(f"{attempt.address} did not accept in time") from None
-        raise
     try:
         if link.is_connected_to_itself():
             raise ConnectionRefusedError(f"nobody listens at {attempt.address}")
@@ -126,6 +125,23 @@ class _Attempt:
             handshakes=None if tls is None else tls.handshakes,
             loop=loop,
         )
+
+    async def open(self, host: str, port: int, seconds: float, connect: Connect | None) -> None:
+        """Make the TCP connection to an IP address. After a failure the attempt is spent."""
+        link = self.link
+        try:
+            async with asyncio.timeout(seconds):
+                if connect is None:
+                    loop = asyncio.get_running_loop()
+                    await loop.create_connection(lambda: cast("asyncio.Protocol", link), host, port)
+                else:
+                    await connect(lambda: link, host, port)
+        except BaseException as error:
+            link.abort()
+            link.forget_owner()
+            if isinstance(error, TimeoutError):
+                raise TimeoutError(f"{self.address} did not accept in time") from None
+            raise
 
     async def secure(self, tls: PeerTls, node: int) -> None:
         """Wait for TLS, and check the peer's certificate before anything else is sent."""

@@ -13,9 +13,17 @@ _AFTER_CLUSTER_CHECK = ("unknown-node", GIVEN_UP, "incarnation", "feature-level"
 
 
 async def is_in_cluster(
-    cluster_id: int, own_node: int, node: int, address: tuple[str, int], tls: PeerTls | None
+    cluster_id: int,
+    own_node: int,
+    node: int,
+    address: tuple[str, int],
+    tls: PeerTls | None,
+    seconds: float = 5.0,
 ) -> bool:
-    """Return whether the node at an address has this cluster id; False if it does not answer."""
+    """Return whether the node at an address has this cluster id; False if it does not answer.
+
+    Once its name is resolved, it has `seconds` to accept the connection, and as many to answer.
+    """
     try:
         dialled = await dial(
             node,
@@ -23,7 +31,7 @@ async def is_in_cluster(
             Lane.PROBE,
             hello=Hello(VERSION_MIN, VERSION_MAX, cluster_id, own_node, 0, 0, 1, "", 0),
             registry=Registry(own_node, {own_node: address, node: address}),
-            limits=Limits(),
+            limits=Limits(connect_seconds=seconds, handshake_seconds=seconds),
             tls=tls,
             on_lost=lambda _: None,
             loop=asyncio.get_running_loop(),

@@ -36,7 +36,7 @@ from rafterd.supervisor.node_identity import identity_from_config
 logger = logging.getLogger(f"rafter.{__name__}")
 
 PROBE_SECONDS: Final = 2
-"""How long a probe waits for the peers, and the pause between two probes."""
+"""How long a probe waits for a peer whose address is known, and the pause between two probes."""
 
 PROBATION_SECONDS: Final = 600.0
 STOOD_DOWN_FILE: Final = "stood-down"
@@ -147,12 +147,13 @@ def _fork_probe(config: Config, tls: NodeTls) -> int:
         os.closerange(3, max(map(int, os.listdir("/proc/self/fd"))) + 1)
         import asyncio
 
+        from rafter_transport.names import LOOK_UP_SECONDS
         from rafter_transport.probe import is_in_cluster
 
         async def ask() -> None:
             cluster_id, own = config.with_earlier_groups().cluster_id, config.node.id
             probes = [
-                is_in_cluster(cluster_id, own, node, address, tls.peer)
+                is_in_cluster(cluster_id, own, node, address, tls.peer, PROBE_SECONDS)
                 for node, address in config.nodes.items()
                 if node != own
             ]
@@ -161,7 +162,7 @@ def _fork_probe(config: Config, tls: NodeTls) -> int:
                     os._exit(0)
 
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(PROBE_SECONDS)
+        signal.alarm(LOOK_UP_SECONDS + 2 * PROBE_SECONDS)
         asyncio.run(ask())
     except Exception:
         logger.exception(LogEvent("peers not asked"))

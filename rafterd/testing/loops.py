@@ -277,6 +277,9 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     # ---- connections --------------------------------------------------------------------------
 
+    has_no_resolver = True
+    """Host names reach the simulated network as they are."""
+
     async def create_server(  # type: ignore[override]
         self,
         protocol_factory: Callable[[], asyncio.Protocol],

@@ -7,9 +7,9 @@ it is sent again. So no acknowledged write is lost.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data.commands.arguments import parse_integer
@@ -20,8 +20,11 @@ from rafter_kv.server.commands.local_command import quoted, server_commands
 from rafter_kv.server.commands.permissions import require_permission
 
 if TYPE_CHECKING:
+    from asyncio import StreamReader, StreamWriter
+
     from rafter_kv.results import Arguments, Result
     from rafter_kv.server.front_end.front_end import ClientConnection
+    from rafter_transport.names import Resolver
 
 ATTEMPTS_MAX: Final = 10
 _SHARD_SECONDS: Final = 120.0
@@ -105,8 +108,9 @@ class _Target:
         if not 0 < self._port < 1 << 16:
             raise CommandError(failure)
         try:
-            async with asyncio.timeout(self._seconds):
-                streams = await asyncio.open_connection(self._host.decode(), self._port)
+            addresses = await _resolver().look_up(self._host.decode())
+            async with asyncio.timeout(self._seconds):  # as in Redis, it excludes the look-up
+                streams = await _open_first(addresses, self._port)
         except (OSError, ValueError) as error:
             raise CommandError(failure) from error
         self._dialogue = Dialogue(streams, self._seconds)
@@ -114,6 +118,22 @@ class _Target:
             if refusal := await self.execute(command):
                 raise CommandError(refusal)
         return self._dialogue
+
+
+@cache
+def _resolver() -> Resolver:
+    """Return a resolver apart from that of the peers, which clients must not be able to fill."""
+    from rafter_transport.names import Resolver  # it loads asyncio
+
+    return Resolver()
+
+
+async def _open_first(addresses: Sequence[str], port: int) -> tuple[StreamReader, StreamWriter]:
+    """Connect to the first address that accepts. Raises the OSError of the last."""
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return await asyncio.open_connection(address, port)
+    return await asyncio.open_connection(addresses[-1], port)
 
 
 async def _migrate(connection: ClientConnection, command: list[bytes]) -> Result:
