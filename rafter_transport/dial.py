@@ -1,7 +1,7 @@
 """Dialling: connects to a shard of another node, with TLS and handshake.
 
-The host name is resolved for each connection. The look-up has a deadline, the TCP connection to each
-of its addresses has one, and TLS and the handshake have one together.
+The host name is resolved for each connection. The look-up has a deadline, the TCP connection to
+each of its addresses has one, and TLS and the handshake have one together.
 """
 
 import asyncio

@@ -14,7 +14,8 @@ A command ends in exactly one way:
 
 Endpoints are tried in order, beginning with the one that worked last. Each gets a fair share of
 what is left of the timeout to accept the connection and answer HELLO, so one that hangs does not
-use up the time of the others. One whose node was removed from the cluster is dropped.
+use up the time of the others. Looking up its name does not count. One whose node was removed from
+the cluster is dropped.
 
 Not safe for use from several threads at once.
 """
@@ -40,6 +41,7 @@ from rafter_kv.client.connection import (
     TimedOut,
     Unavailable,
     UnknownOutcome,
+    look_up,
     pack_command,
     reason_of,
 )
@@ -73,10 +75,10 @@ class Client:
     """A connection to a cluster through any of `endpoints`, opened by the first command.
 
     `timeout_seconds` bounds each call as a whole: connecting, trying further endpoints, waiting for
-    the reply. Only the resolver of the operating system can take longer. `reply_bytes_max` bounds
-    what is buffered of one reply. With `tls` connections are encrypted, and the host of an endpoint
-    must match the certificate. Each connection logs in with `user` and `password`. Commands go to
-    the keys of `database`.
+    the reply. Look-ups of names are extra, at most one for each endpoint, and only the resolver of
+    the operating system bounds them. `reply_bytes_max` bounds what is buffered of one reply. With
+    `tls` connections are encrypted, and the host of an endpoint must match the certificate. Each
+    connection logs in with `user` and `password`. Commands go to the keys of `database`.
     """
 
     def __init__(
@@ -155,7 +157,7 @@ class Client:
     def open_connection(self) -> Connection:
         """Return another connection, which the caller owns. Raises Unavailable and ServerError."""
         deadline = time.monotonic() + self._timeout_seconds
-        return self._connect([*range(len(self._endpoints))], [], deadline)
+        return self._connect([*range(len(self._endpoints))], [], deadline)[0]
 
     def drop_endpoint(self) -> bool:
         """Stop using the current endpoint, unless it is the last; return whether it was dropped."""
@@ -220,8 +222,9 @@ class Client:
         if self._connection is not None and self._connection.is_stale():
             self.close()  # The server closed it while it was idle: nothing is in doubt.
         while True:
-            connection = self._connection or self._connect(untried, failures, deadline)
-            self._connection = connection
+            if self._connection is None:
+                self._connection, deadline = self._connect(untried, failures, deadline)
+            connection = self._connection
             try:
                 return exchange(connection, deadline)
             except NotSentError as error:
@@ -250,10 +253,14 @@ class Client:
                 self.close()
                 raise
 
-    def _connect(self, untried: list[int], failures: list[str], deadline: float) -> Connection:
+    def _connect(
+        self, untried: list[int], failures: list[str], deadline: float
+    ) -> tuple[Connection, float]:
         """Open a connection to the first of `untried` that answers HELLO, taking it off the list.
 
-        Raises Unavailable with the reason of each endpoint when none is left.
+        Also returns the deadline, later by the time of the look-ups: with a dead name server each
+        takes seconds, and succeeds. Raises Unavailable with the reason of each endpoint when none
+        is left.
         """
         if not self._may_connect:
             raise Unavailable("the connection was lost")
@@ -264,10 +271,16 @@ class Client:
             if share_seconds <= 0:
                 failures.append(f"{endpoint}: no time left to try it")
                 continue
-            connection = None
+            connection, began = None, time.monotonic()
             try:
+                try:
+                    addresses = look_up(endpoint)
+                finally:
+                    deadline += time.monotonic() - began
                 share_end = time.monotonic() + share_seconds
-                connection = Connection(endpoint, share_end, self._reply_bytes_max, self._tls)
+                connection = Connection(
+                    endpoint, share_end, self._reply_bytes_max, self._tls, addresses=addresses
+                )
                 connection.greet(share_end, self._password, self._database, self._user)
             except (OSError, NotSentError, BrokenError, DeadlineError, ReplyTooLarge) as error:
                 failures.append(f"{endpoint}: {reason_of(error)}")
@@ -279,7 +292,7 @@ class Client:
                     connection.close()
                 raise
             self._preferred = position
-            return connection
+            return connection, deadline
         raise Unavailable("no endpoint answers: " + "; ".join(failures))
 
     def get(self, key: bytes | str) -> bytes | None:

@@ -12,7 +12,7 @@ import select
 import socket
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import hiredis
 
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 
 PORT_DEFAULT: Final = 7379
 DEFAULT_USER: Final = b"default"
+
+Addresses = Sequence[tuple[socket.AddressFamily, socket.SocketKind, int, str, tuple[Any, ...]]]
+"""The result of `socket.getaddrinfo`."""
 
 _RECEIVE_BYTES: Final = 1 << 18
 _PARTING_SECONDS: Final = 0.05
@@ -148,12 +151,14 @@ class Connection:
         reply_bytes_max: int,
         tls: ssl.SSLContext | None = None,
         connected: socket.socket | None = None,
+        addresses: Addresses | None = None,
     ) -> None:
+        """Take over `connected`, or else connect to `addresses`, by default those of `look_up`."""
         self.endpoint = endpoint
         self.protocol = 2
         self._reply_bytes_max = reply_bytes_max
         self._reader = hiredis.Reader(replyError=ServerError, notEnoughData=Ellipsis)
-        self._socket = connected or _open_socket(endpoint, deadline)
+        self._socket = connected or _open_socket(addresses or look_up(endpoint), deadline)
         if tls is not None:
             self._socket = _secured(self._socket, endpoint, deadline, tls)
 
@@ -296,12 +301,19 @@ def pack_command(arguments: Sequence[bytes | str | int]) -> bytes:
     return b"".join(parts)
 
 
-def _open_socket(endpoint: Endpoint, deadline: float) -> socket.socket:
-    """Connect to the first address of `endpoint` that accepts, all within `deadline`."""
+def look_up(endpoint: Endpoint) -> Addresses:
+    """Return at least one address, in the time that the system's resolver takes. Raises OSError."""
     try:
         addresses = socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
     except UnicodeError as error:  # the resolver cannot even encode it
         raise OSError(f"{endpoint.host!r} cannot be a host name") from error
+    if not addresses:
+        raise OSError(f"{endpoint.host} has no address")
+    return addresses
+
+
+def _open_socket(addresses: Addresses, deadline: float) -> socket.socket:
+    """Connect to the first of the addresses that accepts, all within `deadline`."""
     failure: OSError | None = None
     for family, kind, protocol, _, address in addresses:
         try:
@@ -321,7 +333,8 @@ def _open_socket(endpoint: Endpoint, deadline: float) -> socket.socket:
             raise
         else:
             return candidate
-    raise failure or OSError(f"{endpoint.host} has no address")
+    assert failure is not None
+    raise failure
 
 
 def _secured(

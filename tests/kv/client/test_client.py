@@ -27,6 +27,7 @@ from tests.kv.resp_server import (
     hanging_endpoint,
 )
 from tests.kv.tls_kit import client_tls, server_tls
+from tests.support.name_server import SlowNames
 from tests.transport.tls_support import Authority
 
 BINARY = bytes(range(256)) * 3
@@ -467,3 +468,17 @@ def test_a_client_without_endpoints_or_time_is_refused() -> None:
 def test_a_command_needs_a_name() -> None:
     with pytest.raises(ValueError, match="name"):
         Client([closed_endpoint()]).call()
+
+
+@pytest.mark.slow
+def test_slow_look_ups_leave_a_call_its_whole_timeout(
+    other: RespServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = SlowNames(monkeypatch, 1.1)
+    endpoints = [
+        Endpoint("gone.test", closed_endpoint().port),
+        Endpoint("up.test", other.endpoint.port),
+    ]
+    with Client(endpoints, timeout_seconds=1.0) as client:
+        assert client.put("k", "v")
+    assert names.asked == ["gone.test", "up.test"]
