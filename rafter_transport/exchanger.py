@@ -225,7 +225,7 @@ class Exchanger:
         return is_head_posted and is_tail_posted
 
     def flush(self) -> None:
-        """Send what was posted: one frame per destination, more only above the frame limit."""
+        """Send what was posted: one frame per destination, more only above `MESSAGE_BYTES`."""
         unflushed = self._unflushed
         if unflushed:
             self._unflushed = []

@@ -12,6 +12,12 @@ from mypy_extensions import mypyc_attr
 
 HEADER_BYTES: Final = 4
 LENGTH_MAX: Final = (1 << 32) - 1
+MESSAGE_BYTES: Final = 256 << 10
+"""Batches, entries and frames take nothing more once they are this long.
+
+A peer sees nothing of a frame before its last byte. On a narrow link, a long one would look like
+the silence of a dead leader.
+"""
 
 _pack_length: Final = struct.Struct("<I").pack
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from rafter_core.long_bytes import LONG_BYTES_MIN, STRING_CHUNK_BYTES, LongBytes
 from rafter_transport.counters import Counters, PeerCounters
-from rafter_transport.framing import HEADER_BYTES
+from rafter_transport.framing import HEADER_BYTES, MESSAGE_BYTES
 from rafter_transport.link import Link
 from rafter_transport.long_strings import frames_ahead
 from rafter_transport.payload import (
@@ -75,7 +75,10 @@ class Outbox:
             self._pace(channel, packed, [])
             return
         size = len(packed)
-        if self._frame_bytes + CHANNEL_OVERHEAD_BYTES + size > self._frame_bytes_max:
+        if (
+            self._frame_bytes >= MESSAGE_BYTES
+            or self._frame_bytes + CHANNEL_OVERHEAD_BYTES + size > self._frame_bytes_max
+        ):
             self._finish_frame()
         items = self._channels.get(channel)
         if items is None:
@@ -132,7 +135,7 @@ class Outbox:
             self._send_next()
 
     def flush(self) -> None:
-        """Send the items that are not queued behind chunks, in as few frames as possible."""
+        """Send the items that are not queued behind chunks."""
         if self._channels:
             self._finish_frame()
         frames = self._frames

@@ -187,7 +187,7 @@ class RaftSection(Section, frozen=True):
     Use the same value on all nodes."""
     batches_in_flight_max: Annotated[int, Meta(ge=1, le=16)] = 1
     """Batches in flight per shard and group. More lowers latency on slow links, but costs CPU."""
-    message_bytes_max: Bytes = 1 << 20
+    message_bytes_max: Bytes = 256 << 10
     """Size limit for the entries in one append message."""
     inflight_messages_max: Annotated[int, Meta(ge=1, le=65536)] = 256
     """Limit on unacknowledged append messages per follower."""

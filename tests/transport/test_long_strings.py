@@ -55,7 +55,7 @@ def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 5)
             assert second.recorder.of(Channel.REPLY) == [1, [2, [LONG, b"x"], OTHER], 3, LONG, 4]
             frames = second.exchanger.counters.frames_received_total
-            assert (frames > 3 * PIECES_OF_LONG) if version == CHUNKS_VERSION else (frames == 1)
+            assert (frames > 3 * PIECES_OF_LONG) if version == CHUNKS_VERSION else (frames == 3)
             await eventually(lambda: not first.exchanger.has_pending(2, 0))
             first.send(2, 0, Channel.REPLY, 5)
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 6)

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from rafter_transport import Channel, Counters
 from rafter_transport.counters import PeerCounters
+from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import pack_item, unpack_payload
 from tests.transport.support import RecordingLink
@@ -42,6 +43,15 @@ def test_frames_keep_to_the_limit_and_each_channel_to_its_order(
     assert counters.bytes_sent_total == sum(4 + len(frame) for frame in link.sent)
     assert peer.frames_sent_total == counters.frames_sent_total
     assert peer.bytes_sent_total == counters.bytes_sent_total
+
+
+def test_a_full_frame_takes_no_further_item() -> None:
+    link = RecordingLink()
+    outbox = Outbox(link, 100 * MESSAGE_BYTES, Counters(), PeerCounters())
+    for _ in range(5):
+        outbox.add(Channel.REQUEST, pack_item(bytes(MESSAGE_BYTES // 2)))
+    outbox.flush()
+    assert [len(unpack_payload(frame)[0][1]) for frame in link.sent] == [2, 2, 1]
 
 
 def test_one_flush_makes_one_frame_of_all_channels() -> None:

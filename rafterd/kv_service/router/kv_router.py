@@ -401,6 +401,8 @@ class KvRouter(Router):
         outbound, reads = route.outstanding[-1], self.follower_reads
         outbound.formed_seconds = now_seconds = self._now_seconds()
         outbound.share, outbound.batches_in_flight = self._pace.filled, len(route.outstanding)
+        if outbound.weight < 1.0:
+            outbound.share *= len(outbound.slots) / paced_count
         outbound.is_full = len(outbound.slots) < count_max
         if has_backlog(route, now_seconds):
             grant_time(outbound, now_seconds)

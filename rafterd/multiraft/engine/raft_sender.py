@@ -1,6 +1,7 @@
 """Raft messages between the engine's groups and the links to other shards.
 
-All messages of a round to the same shard of a node leave as one item, whatever their groups.
+All messages of a round to the same shard of a node leave as one item, whatever their groups,
+unless their entries exceed `MESSAGE_BYTES`.
 """
 
 from collections import defaultdict
@@ -8,8 +9,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from rafter_core import DecodeError, Message, MessageKind
+from rafter_core.entries import payloads_bytes
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.messages import MESSAGES_MAX, SNAPSHOT
+from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import Channel
 from rafterd.multiraft.placement import node_of, shard_of_group
 
@@ -102,9 +105,22 @@ class RaftSender:
             self._links.post_joined(node, shard, Channel.RAFT, pairs, messages_to_wire)
             return
         for shard, shard_pairs in _by_shard(pairs, shards):
-            for begin in range(0, len(shard_pairs), MESSAGES_MAX):
-                part = shard_pairs[begin : begin + MESSAGES_MAX]
+            begin = 0
+            while begin < len(shard_pairs):
+                end = _item_end(shard_pairs, begin)
+                part, begin = shard_pairs[begin:end], end
                 self._links.post_joined(node, shard, Channel.RAFT, part, messages_to_wire)
+
+
+def _item_end(pairs: list[GroupMessage], begin: int) -> int:
+    """Return the end of the messages from `begin` on that share one item."""
+    end, end_max, size_bytes = begin, min(len(pairs), begin + MESSAGES_MAX), 0
+    while end < end_max and size_bytes < MESSAGE_BYTES:
+        entries = pairs[end][1].entries
+        if entries:
+            size_bytes += payloads_bytes(entries)
+        end += 1
+    return end
 
 
 def _by_shard(pairs: list[GroupMessage], shards: int) -> Iterable[tuple[int, list[GroupMessage]]]:

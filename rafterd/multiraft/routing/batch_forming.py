@@ -1,4 +1,9 @@
-"""Chooses which waiting commands form a batch."""
+"""Chooses which waiting commands form a batch.
+
+A batch with long writes is cut into *parts* of about `MESSAGE_BYTES`, which a narrow link delivers
+one by one. Each part is a batch, but together they count as one of those in flight: so they need no
+more round trips than the whole would.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -6,13 +11,17 @@ from typing import Final
 from rafter_core.errors import InvariantError
 from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch, blob_of, pack_commands
+from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import pack_item
+from rafterd.multiraft.routing.command_queue import CommandQueue
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
 BATCH_COMMANDS_MAX: Final = 4096
 BATCH_BYTES_MAX: Final = 1 << 20
 READS_UNWEIGHED_MAX: Final = 256
 """Read batches up to this size are not measured: they fit a frame unless their keys are huge."""
+UNCUT_BYTES_MAX: Final = MESSAGE_BYTES * 3 // 2
+"""A full batch of short commands stays whole: its second part would be too small to be worth it."""
 NO_WRITES: Final = pack_commands([])
 
 
@@ -33,6 +42,11 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     count, is_unit = queue.until_unit(min(len(commands), count_max))
     if count < len(commands) and not is_unit:
         count = boundary(commands, count)
+    # After a part, more are likely to follow: do not pack the whole queue for each of them.
+    is_cut = not is_unit and len(route.outstanding) > 0 and route.outstanding[-1].weight < 1.0
+    whole_count = count
+    if is_cut:
+        count = _part_count(queue, count, boundary)
     blob: bytes | LongBytes
     while True:
         write_positions = queue.write_positions(count)
@@ -43,6 +57,11 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
         else:
             blob = NO_WRITES
         size_bytes = len(blob)
+        if size_bytes > UNCUT_BYTES_MAX and not (is_cut or is_unit):
+            is_cut, part_count = True, _part_count(queue, count, boundary)
+            if part_count < count:
+                count = part_count
+                continue
         if write_positions is not None and count > READS_UNWEIGHED_MAX and not is_unit:
             size_bytes = _bytes_of(commands[:count])
         if size_bytes <= BATCH_BYTES_MAX or is_unit:
@@ -63,7 +82,25 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     )
     outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
     outbound.is_unit = is_unit
+    if is_cut and (count < whole_count or len(blob) >= MESSAGE_BYTES):
+        outbound.weight = min(1.0, max(size_bytes / BATCH_BYTES_MAX, count / BATCH_COMMANDS_MAX))
     return outbound
+
+
+def _part_count(queue: CommandQueue, count: int, boundary: Boundary) -> int:
+    """Return how many of the first `count` commands form a part.
+
+    It ends with a write, so the next part need not wait for a read of the same connection.
+    """
+    commands, positions = queue.commands, queue.write_positions(count)
+    size_bytes = 0
+    for index in range(count if positions is None else len(positions)):
+        at = index if positions is None else positions[index]
+        for argument in commands[at]:
+            size_bytes += len(argument)
+        if size_bytes >= MESSAGE_BYTES and at + 1 < count:
+            return min(count, boundary(commands, at + 1))
+    return count
 
 
 def _bytes_of(commands: list[list[bytes]]) -> int:

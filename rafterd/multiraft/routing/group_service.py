@@ -23,10 +23,11 @@ been in flight before a newer leader was elected, and acknowledged a write that 
 not have. So reads never use entries that are in flight.
 
 At most ENTRIES_IN_FLIGHT_MAX entries of a group are unapplied; requests that arrive meanwhile
-become the next, larger entry. If raft drops a proposal while an entry is in flight, since too many
-bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
-smaller batches would take its space again and again. A batch that is longer than an entry stays at
-the head of the queue while its chunks are proposed, one in each round.
+become the next, larger entry. An entry of MESSAGE_BYTES is full: it takes no further request, and
+counts only by its bytes. If raft drops a proposal while an entry is in flight, since too many bytes
+are uncommitted, its requests keep their place in the queue: if a large batch were refused, smaller
+batches would take its space again and again. A batch that is longer than an entry stays at the head
+of the queue while its chunks are proposed, one in each round.
 """
 
 from collections import deque
@@ -41,6 +42,7 @@ from rafter_core.long_bytes import ChunkReader, chunks_of
 from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_chunk, pack_payload
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import EVICTIONS_PER_UPDATE_MAX, BatchStatus
+from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import pack_item
 from rafterd.multiraft.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
@@ -127,6 +129,7 @@ class ProposedEntry(Proposal):
         "is_open",
         "rounds",
         "service",
+        "size_bytes",
         "timestamp_ms",
         "writers",
         "writes",
@@ -148,6 +151,7 @@ class ProposedEntry(Proposal):
         self.after = after
         self.writers = writers
         self.is_open = True
+        self.size_bytes = 0
         self.timestamp_ms = 0
         self.expiry_ms = 0
         """The entry removes keys that expired by this time."""
@@ -368,8 +372,17 @@ class GroupService(ReplicaListener):
             bool(self.in_flight) and _commands(self.in_flight[0].writes) >= SHARED_COMMANDS_MIN
         )
         if is_loaded and _commands(self._queue) < LARGE_COMMANDS_MIN:
-            return 1
-        return ENTRIES_IN_FLIGHT_MAX
+            return 1 + self._exempt_entries()
+        return ENTRIES_IN_FLIGHT_MAX + self._exempt_entries()
+
+    def _exempt_entries(self) -> int:
+        """Return the number of full entries in flight, or 0 if they leave no room for another."""
+        count = size_bytes = 0
+        for entry in self.in_flight:
+            if entry.size_bytes >= MESSAGE_BYTES:
+                count += 1
+                size_bytes += entry.size_bytes
+        return count if size_bytes < ENTRIES_IN_FLIGHT_MAX * ENTRY_BYTES_MAX else 0
 
     def _form_entry(self) -> bool:
         """Propose one entry from the head of the queue; return False if raft dropped it.
@@ -399,6 +412,8 @@ class GroupService(ReplicaListener):
                 else:
                     before.append(request)
             else:
+                if size_bytes >= MESSAGE_BYTES:
+                    break
                 size_bytes += request.size_bytes
                 if writes and (size_bytes > ENTRY_BYTES_MAX or self._chunks is not None):
                     break
@@ -485,6 +500,7 @@ class GroupService(ReplicaListener):
 
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
         entry.timestamp_ms = now_ms
+        entry.size_bytes = len(payload)
         if not self.replica.propose(payload, entry):
             return False
         self._scheduler.mark(self.replica)

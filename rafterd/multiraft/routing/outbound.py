@@ -72,6 +72,7 @@ class OutboundBatch:
         "ticket",
         "unresolved",
         "wanted_attempt",
+        "weight",
         "work_seconds",
     )
 
@@ -93,6 +94,8 @@ class OutboundBatch:
         self.is_read = batch.write_positions == []
         self.is_unit = False
         """Whether its commands are one transaction. They then have the same slot."""
+        self.weight = 1.0
+        """How much it counts among the batches in flight. Less than 1 for a part."""
         self.is_local = False
         """Whether attempt 1 asks only for a read index, so that a follower can answer."""
         self.epoch = route.epoch
@@ -334,6 +337,13 @@ class Route:
     def with_detours(self) -> "list[Route]":
         """Return this route and its detours."""
         return [self, *self.detours.values()]
+
+    def weight_in_flight(self) -> float:
+        """Return how many whole batches the outstanding ones amount to."""
+        weight = 0.0
+        for outbound in self.outstanding:
+            weight += outbound.weight
+        return weight
 
     def is_being_recalled(self) -> bool:
         """Return whether no batch may follow: it would overtake those that are handed back."""

@@ -228,10 +228,7 @@ class Router:
                 route.queue.commands
                 and not route.is_being_recalled()
                 and not route.is_reading_locally()
-                and (
-                    len(route.outstanding) < self._batches_outstanding_max
-                    or (route.queue.has_units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
-                )
+                and (len(route.outstanding) < self._batches_outstanding_max or self._fits(route))
                 and self._leaders.find(route)
             ):
                 count = self._ready_count(route)
@@ -243,6 +240,12 @@ class Router:
                     break
                 self._form(route, count)
                 self._send_waiting(route)
+
+    def _fits(self, route: Route) -> bool:
+        """Return whether transactions, or parts in flight, allow a batch beyond the limit."""
+        return len(route.outstanding) < UNITS_OUTSTANDING_MAX and (
+            route.queue.has_units or route.weight_in_flight() < self._batches_outstanding_max
+        )
 
     def _mark(self, route: Route) -> None:
         """Form batches of a group in the coming round; it must not be marked already."""
@@ -518,6 +521,11 @@ class Router:
         route = outbound.route
         if route.outstanding[0] is outbound:
             route.outstanding.popleft()
+            if outbound.weight < 1.0:
+                # The others were behind it on the link, where more copies would only delay them.
+                now_seconds = self._now_seconds()
+                for later in route.outstanding:
+                    later.sent_seconds = max(later.sent_seconds, now_seconds)
         else:
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)

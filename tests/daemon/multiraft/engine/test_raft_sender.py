@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 
 from rafter_core import DecodeError, Membership, Message, MessageKind, Snapshot
+from rafter_core.entries import Entry, EntryKind
 from rafter_core.message_wire import messages_to_wire
 from rafter_core.messages import MESSAGES_MAX
+from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.multiraft.engine.raft_sender import (
     GroupMessage,
@@ -88,6 +90,17 @@ def test_messages_of_all_groups_to_one_shard_are_one_item() -> None:
     assert sorted(posted.messages(), key=lambda each: each[:3]) == sorted(
         sent, key=lambda each: each[:3]
     )
+
+
+def test_an_item_ends_once_its_entries_fill_a_message() -> None:
+    posted = Posted()
+    post = RaftSender(posted, Nodes(1), unexpected)
+    entries = [Entry(5, 1, EntryKind.NORMAL, bytes(MESSAGE_BYTES // 2))]
+    for group in range(1, 6):
+        post.send(group, [message(2), message(2, MessageKind.APPEND, entries=entries)])
+    post.flush()
+    groups = [[group for group, _ in decode_items(1, [item])] for *_, item in posted.flushed]
+    assert groups == [[1, 1, 2, 2], [3, 3, 4, 4], [5, 5]]
 
 
 @pytest.mark.parametrize("shards", [1, 2])

@@ -6,6 +6,7 @@ import pytest
 
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
+from rafter_transport.framing import MESSAGE_BYTES
 from rafterd.kv_service.router.kv_router import between_transactions
 from rafterd.multiraft.routing.batch_forming import (
     BATCH_BYTES_MAX,
@@ -19,6 +20,8 @@ from rafterd.multiraft.routing.router import UNITS_OUTSTANDING_MAX
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
     GROUP,
+    TIMEOUT_SECONDS,
+    RouterBench,
     is_open,
     leading,
     numbers,
@@ -107,13 +110,14 @@ def test_a_batch_boundary_never_divides_a_small_transaction(
 
 
 def test_a_cut_by_size_divides_no_small_transaction() -> None:
-    large = [b"SET", b"a", b"x" * (BATCH_BYTES_MAX // 2)]
-    bench = leading()
-    commands = [large, [TRANSACTION, b"3"], *[[b"INCR", b"a"]] * 3, large, large]
+    large = [b"SET", b"a", b"x" * (MESSAGE_BYTES * 2 // 3)]
+    bench = RouterBench(batches_max=1)
+    bench.lead(2, 5)
+    commands = [large, [TRANSACTION, b"3"], large, *[[b"INCR", b"a"]] * 2, large, large]
     slot = bench.connection.slot(len(commands))
     for position, command in enumerate(commands):
         bench.router.submit(GROUP, [*command], True, slot, position)
-    assert [len(sent.commands) for sent in bench.round()] == [1, 4]
+    assert [len(sent.commands) for sent in bench.round()] == [1, 5, 1]
 
 
 def test_a_batch_is_cut_at_the_number_of_commands() -> None:
@@ -138,16 +142,46 @@ def test_a_batch_is_cut_at_the_bytes_of_its_reads_if_they_are_many() -> None:
     assert all(len(s.commands) <= READS_UNWEIGHED_MAX for s in sent)
 
 
-def test_a_batch_is_cut_at_the_bytes_of_its_writes() -> None:
-    bench = leading()
-    slot = bench.connection.slot(5)
-    for position in range(5):
-        command = [b"SET", b"k", b"v" * (BATCH_BYTES_MAX // 3)]
-        bench.router.submit(GROUP, command, True, slot, position)
+def loading(*commands: list[bytes]) -> RouterBench:
+    """Return a router with one batch in flight at most, and these commands in its queue."""
+    bench = RouterBench(batches_max=1)
+    bench.lead(2, 5)
+    slot = bench.connection.slot(len(commands))
+    for position, command in enumerate(commands):
+        bench.router.submit(GROUP, [*command], command[0] != b"GET", slot, position)
+    return bench
+
+
+QUARTER = [b"SET", b"k", bytes(MESSAGE_BYTES // 4)]
+
+
+@pytest.mark.parametrize("turn", [[QUARTER], [[b"GET", b"k"], QUARTER]], ids=["writes", "mixed"])
+def test_long_writes_leave_in_parts_that_together_count_as_one_batch(
+    turn: list[list[bytes]],
+) -> None:
+    bench = loading(*turn * 40)
     sent = bench.round()
-    assert [len(s.commands) for s in sent] == [2, 2]
+    assert [len(s.commands) for s in sent] == [4 * len(turn)] * (BATCH_BYTES_MAX // MESSAGE_BYTES)
     bench.reply(sent[0].request)
-    assert len(only(bench.round()).commands) == 1
+    assert len(only(bench.round()).commands) == 4 * len(turn)
+
+
+def test_the_rest_of_a_batch_leaves_with_its_parts() -> None:
+    assert [len(s.commands) for s in loading(*[QUARTER] * 9).round()] == [4, 4, 1]
+
+
+def test_a_full_batch_of_short_commands_stays_whole() -> None:
+    bench = loading(*[[b"SET", b"key:0000001", bytes(64)]] * 2 * BATCH_COMMANDS_MAX)
+    assert len(only(bench.round()).commands) == BATCH_COMMANDS_MAX
+
+
+def test_parts_are_not_sent_again_while_a_narrow_link_delivers_those_before_them() -> None:
+    bench = loading(*[QUARTER] * 16)
+    *arriving, lost = bench.round()
+    for part in arriving:
+        assert not bench.tick(TIMEOUT_SECONDS / 5)
+        bench.reply(part.request)
+    assert only(bench.tick(TIMEOUT_SECONDS / 3)).names == lost.names
 
 
 def test_a_command_above_the_limit_travels_alone() -> None:

@@ -5,6 +5,7 @@ import pytest
 from rafter_core import MessageKind
 from rafter_core.sessions.batch import unpack_payload
 from rafter_kv.results import OUT_OF_MEMORY
+from rafter_transport.framing import MESSAGE_BYTES
 from rafterd.counters import Counter
 from rafterd.multiraft.routing.group_service import (
     ENTRIES_IN_FLIGHT_MAX,
@@ -53,17 +54,18 @@ def test_at_most_two_entries_are_in_flight_and_the_backlog_becomes_one() -> None
     assert bench.entry_sizes() == [1, 1, 3]
 
 
-def test_an_entry_ends_at_its_byte_limit_and_the_rest_forms_the_next() -> None:
+def test_an_entry_ends_once_it_is_full_and_full_entries_count_by_their_bytes() -> None:
     bench = Bench().lead()
-    half = [[b"SET", b"k", b"v" * (ENTRY_BYTES_MAX // 2)]]
-    for number in range(3):
+    half = [[b"SET", b"k", b"v" * (MESSAGE_BYTES // 2)]]
+    in_flight = ENTRIES_IN_FLIGHT_MAX * ENTRY_BYTES_MAX // MESSAGE_BYTES
+    for number in range(2 * in_flight + 1):
         bench.put(str(number), half, [0], sequence=number + 1)
     bench.turn()
-    assert bench.entry_sizes() == [1, 1]
+    assert bench.entry_sizes() == [2] * in_flight
     bench.acknowledge()
     bench.acknowledge()
-    assert bench.entry_sizes() == [1, 1, 1]
-    assert [status for _, status, _ in bench.taken()] == [DONE] * 3
+    assert bench.entry_sizes() == [2] * in_flight + [1]
+    assert [status for _, status, _ in bench.taken()] == [DONE] * (2 * in_flight + 1)
 
 
 def test_a_batch_above_the_bytes_of_an_entry_is_proposed_alone() -> None:
