@@ -110,7 +110,8 @@ test-slow: $(COMPLETE) tools programs $(REWRITTEN) ## Run the tests that CI adds
 
 test-all: export RAFTER_TEST_ALL := 1
 test-all: export PYTEST_TIMEOUT := 600
-test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
+test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis \
+  iproute2 nftables
 test-all: $(COMPLETE) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not alone')
 	$(if $(ARGS),,$(PYTEST) -m alone tests/bench tests/cluster)
