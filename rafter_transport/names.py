@@ -58,9 +58,9 @@ class Resolver:
         """Return the answer of the running look-up of a name, or else of a new one."""
         with self._lock:
             self._started = {
-                name: (thread, answer)
-                for name, (thread, answer) in self._started.items()
-                if not answer.done() and thread.is_alive()  # no thread survives a fork
+                name: (thread, future)
+                for name, (thread, future) in self._started.items()
+                if not future.done() and thread.is_alive()  # no thread survives a fork
             }
             if host in self._started:
                 return asyncio.wrap_future(self._started[host][1])
@@ -69,7 +69,7 @@ class Resolver:
                     f"{host} was not resolved, since {len(self._started)} other names await an "
                     "answer: check the name servers"
                 )
-            answer = Future()
+            answer: Future[_Answer] = Future()
             answer.set_running_or_notify_cancel()  # so that no caller cancels it for the others
             thread = threading.Thread(
                 target=lambda: answer.set_result(_ask(host)), name="rafter-look-up", daemon=True
@@ -97,7 +97,7 @@ def _ask(host: str) -> _Answer:
     except (OSError, ValueError) as error:
         return copy.copy(error)
     addresses = [
-        f"{address[0]}%{address[-1]}" if family == socket.AF_INET6 and address[-1] else address[0]
-        for family, _, _, _, address in found
+        str(address[0]) + (f"%{address[3]}" if len(address) == 4 and address[3] else "")  # scope
+        for *_, address in found
     ]
-    return [*dict.fromkeys(map(str, addresses))] or OSError(f"{host} has no address")
+    return [*dict.fromkeys(addresses)] or OSError(f"{host} has no address")

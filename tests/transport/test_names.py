@@ -9,7 +9,8 @@ import pytest
 from rafter_transport.names import Resolver
 from rafter_transport.probe import is_in_cluster
 from tests.support.name_server import SlowNames
-from tests.transport.support import DEADLINE_SECONDS, QUICK, Peer, addresses, make_hello, run, until
+from tests.support.waiting import until
+from tests.transport.support import DEADLINE_SECONDS, QUICK, Peer, addresses, make_hello, run
 
 LOOPS = pytest.mark.parametrize("loop_kind", ["asyncio", "uvloop"])
 

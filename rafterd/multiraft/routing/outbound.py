@@ -94,8 +94,7 @@ class OutboundBatch:
         self.is_read = batch.write_positions == []
         self.is_unit = False
         """Whether its commands are one transaction. They then have the same slot."""
-        self.weight = 1.0
-        """How much it counts among the batches in flight. Less than 1 for a part."""
+        self.weight = 1.0  # among the batches in flight; less for a part
         self.is_local = False
         """Whether attempt 1 asks only for a read index, so that a follower can answer."""
         self.epoch = route.epoch
@@ -108,8 +107,7 @@ class OutboundBatch:
         """The (node, shard) of the present attempt; None while the batch waits to be sent."""
         self.lost_with: tuple[int, int] | None = None
         """The last shard whose link broke while it had this batch, if that has scripts."""
-        self.sent_seconds = 0.0
-        """When the present attempt was sent."""
+        self.sent_seconds = 0.0  # when the present attempt was sent
         self.first_page_seconds = 0.0
         """When the first page of the reply arrived, or 0."""
         self.newest_ahead = 0
