@@ -42,8 +42,12 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     count, is_unit = queue.until_unit(min(len(commands), count_max))
     if count < len(commands) and not is_unit:
         count = boundary(commands, count)
-    # After a part, more are likely to follow: do not pack the whole queue for each of them.
-    is_cut = not is_unit and len(route.outstanding) > 0 and route.outstanding[-1].weight < 1.0
+    # Measuring costs time for each command, and packing too much for each byte. So measure first
+    # only after a part, or if the first command is long.
+    is_cut = not is_unit and (
+        len(commands[0][-1]) * count > UNCUT_BYTES_MAX
+        or (len(route.outstanding) > 0 and route.outstanding[-1].weight < 1.0)
+    )
     whole_count = count
     if is_cut:
         count = _part_count(queue, count, boundary)

@@ -97,7 +97,7 @@ def test_a_later_batch_does_not_overtake_a_read_that_may_be_deferred(bench):
 
 
 @pytest.mark.parametrize(
-    ("batches_max", "write_bytes", "read_count"), [(1, 1, 300), (2, 1, 300), (1, 600_000, 32)]
+    ("batches_max", "write_bytes", "read_count"), [(1, 1, 300), (2, 1, 300), (1, 200_000, 32)]
 )
 def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes, read_count):
     bench = RouterBench(batches_max=batches_max)
@@ -107,7 +107,7 @@ def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes
     bench.submit(write, connection=Client())
     for at in range(read_count):
         bench.router.submit(GROUP, [b"HGETALL", b"large"], False, reads, at)
-    bench.submit(write, connection=Client())
+    bench.submit(write + "w" * 4 * write_bytes, connection=Client())
     bench.router.submit_together(GROUP, [[b"GET", b"small"]] * 2, False, Client().slot(2), 0)
     first = bench.round()[0]
     assert 10 < len(first.commands) < read_count
