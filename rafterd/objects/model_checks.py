@@ -9,9 +9,10 @@ import contextlib
 import json
 import math
 from collections.abc import Collection, Iterable, Iterator, Sized
+from decimal import Decimal
 from typing import Any, Final
 
-from rafterd.objects.model_code import has_late_code, is_rewritten
+from rafterd.objects.model_code import has_late_code, is_only_rounded, is_rewritten
 from rafterd.objects.model_json import (
     VALIDATOR_ERROR,
     input_key,
@@ -76,12 +77,25 @@ def is_due_to_edit(error: Any, model: Any, read: Any, read_errors: list[Any]) ->
     earlier = [each for each in read_errors if _keys(each) == _keys(error)]
     was_accepted = not earlier and type(former) is cls
     if name and is_rewritten(type(model), cls, name):
+        if not earlier and is_only_rounded(type(model), cls, name) and _is_beyond_rounding(error):
+            return True
         is_checked = cls.model_config.get("validate_assignment")
         return was_accepted and not is_checked and _has_passed(former, name, error)
     may_be_rewritten = kind.startswith(("string_", "too_")) or error["input"] is None
     if kind == VALIDATOR_ERROR or (may_be_rewritten and has_late_code(cls)):
         return was_accepted
     return _gist(error) not in map(_gist, earlier)
+
+
+def _is_beyond_rounding(error: Any) -> bool:
+    """Tell whether a number is further out of its bounds than rounding can take a valid one."""
+    with contextlib.suppress(LookupError, ArithmeticError, ValueError):
+        [(kind, bound)] = error["ctx"].items()
+        value, bound = Decimal(str(error["input"])), Decimal(str(bound))
+        if kind in ("ge", "gt"):
+            return value < math.floor(bound)
+        return kind in ("le", "lt") and value > math.ceil(bound)
+    return False
 
 
 def _has_passed(model: Any, name: str, error: Any) -> bool:
@@ -130,7 +144,7 @@ def _errors(cls: Any, text: str, kept: Kept, strict: bool | None = None) -> list
     try:
         checking_validator(cls, kept).validate_json(text, strict=strict)
     except ValidationError as error:
-        found = error.errors(include_url=False, include_context=False)
+        found = error.errors(include_url=False)
         if strict is None and not any(each["type"] in _NUMBER_ERRORS for each in found):
             # Behind a validator, a strict date refuses its JSON.
             return _errors(cls, text, kept, False)

@@ -21,6 +21,9 @@ from rafterd.objects.records import per_class
 
 _SETTERS: Final = frozenset({"setattr", "__setattr__", "__dict__", "vars", "model_copy"})
 _ANY: Final = "*"
+_ROUNDING: Final = frozenset({"round", "quantize"})
+_CONVERSIONS: Final = frozenset({"float", "str", "Decimal", "decimal"})
+_COMPUTING: Final = re.compile("BINARY|UNARY|COMPARE|CONTAINS|IF_TRUE|IF_FALSE|DEREF")
 _ACCESS: Final = re.compile("(LOAD|STORE)_(?:FAST|DEREF)")
 
 
@@ -32,20 +35,45 @@ def has_late_code(cls: Any) -> bool:
 
 def is_rewritten(outer: Any, cls: Any, name: str) -> bool:
     """Tell whether code may replace a field of `cls`, which is `outer` or a model within it."""
-    return not _rewritten(outer).isdisjoint({(cls, name), name, _ANY})
+    return not _rewritten(outer).keys().isdisjoint({(cls, name), name, _ANY})
+
+
+def is_only_rounded(outer: Any, cls: Any, name: str) -> bool:
+    """Tell whether all code that may replace a field only rounds it, at most to a whole number."""
+    found = _rewritten(outer)
+    return all(found.get(each, True) for each in ((cls, name), name, _ANY))
 
 
 @per_class
-def _rewritten(outer: Any) -> set[object]:
-    """Return the names that are assigned, and `(class, name)` where a validator converts."""
-    found: set[object] = set()
+def _rewritten(outer: Any) -> dict[object, bool]:
+    """Return the names that are assigned, and `(class, name)` where a validator converts.
+
+    Each comes with whether that code only rounds.
+    """
+    found: dict[object, bool] = {}
     known = [each["cls"] for each in schemas_in(outer) if isinstance(each.get("cls"), type)]
     classes = [*{base for each in known for base in each.__mro__}]
     for function, cls, name in _late_code(outer.__pydantic_core_schema__):
-        found.update(_assigned(function, classes, set()))
+        places: set[object] = {*_assigned(function, classes, set())}
         if name and not _returns_its_argument(function):
-            found.add((cls, name))
+            places.add((cls, name))
+        is_rounding = _only_rounds(function, places)
+        found |= {each: is_rounding and found.get(each, True) for each in places}
     return found
+
+
+def _only_rounds(validator: Any, assigned: set[object]) -> bool:
+    """Tell whether a function rounds, and has no arithmetic, comparison or other call."""
+    if type(validator) is partial or (function := _plain(validator)) is None:
+        return False
+    names = {*function.__code__.co_names} - assigned - _CONVERSIONS
+    values = [*function.__code__.co_consts, *map(function.__globals__.get, names)]
+    return (
+        not names.isdisjoint(_ROUNDING)
+        and all(each.isupper() for each in names - _ROUNDING)
+        and not any(type(each) in (int, float) and each < 0 for each in values)
+        and not any(_COMPUTING.search(each.opname) for each in dis.Bytecode(function))
+    )
 
 
 def _late_code(schema: Any, cls: Any = None, name: str = "") -> Iterator[tuple[Any, Any, str]]:

@@ -358,6 +358,59 @@ def test_a_field_that_its_validator_would_change_is_checked_too(kind, valid, inv
         stored(found)
 
 
+class Purse(BaseModel):
+    balance: float = Field(0, ge=0)
+
+    @model_validator(mode="after")
+    def in_cents(self):
+        self.balance = round(self.balance, 2)
+        return self
+
+
+def purse_with(kind, bounds, validator):
+    return create_model("Purse", balance=(Annotated[kind, bounds, AfterValidator(validator)], 0))
+
+
+@pytest.mark.parametrize("balance", ["-69.4", "-69.4001", "-0.01"])
+@pytest.mark.parametrize(
+    ("cls", "number"),
+    [
+        (Purse, float),
+        (purse_with(float, Field(ge=0), in_cents), float),
+        (purse_with(float | None, Field(gt=0), lambda n: n if n is None else round(n, 2)), float),
+        (purse_with(Decimal, Field(ge=0), lambda n: n.quantize(Decimal("0.01"))), Decimal),
+    ],
+)
+def test_a_rounded_field_keeps_its_bounds_in_a_model_that_was_never_read(cls, number, balance):
+    purse = cls(balance=10)
+    purse.balance = number(balance)
+    with pytest.raises(InvalidArgument, match="balance"):
+        stored(purse)
+
+
+@pytest.mark.parametrize(
+    ("bounds", "validator", "given"),
+    [
+        (Field(gt=0), in_cents, 0.001),
+        (Field(lt=1), in_cents, 0.999),
+        (Field(ge=0.004), in_cents, 0.004),
+        (Field(ge=30), lambda n: round(n, -2), 30),
+        (Field(ge=0), lambda n: round(-abs(n), 2), 5),
+        (Field(ge=0), lambda n: round(n - 7, 2), 5),
+        (Field(le=100), lambda n: round(math.exp(n)), 5),
+    ],
+)
+def test_a_validator_that_rounds_may_itself_pass_a_bound(bounds, validator, given):
+    purse = purse_with(float, bounds, validator)(balance=given)
+    assert stored(purse) == purse
+
+
+def test_a_purse_that_an_earlier_release_has_overdrawn_can_be_paid_into():
+    purse = Values(Purse).unpack(msgspec.msgpack.encode('{"balance":-69.4}'), "key")
+    purse.balance = -50
+    assert stored(purse).balance == -50
+
+
 def test_a_validator_that_stamps_a_model_does_not_excuse_it_from_another():
     class Stamped(Span):
         version: UUID | None = None
