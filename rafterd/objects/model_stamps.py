@@ -10,9 +10,12 @@ import contextlib
 import sys
 from collections import deque
 from collections.abc import Iterator
+from datetime import date, timedelta
+from decimal import Decimal
 from enum import Enum
 from functools import cache, partial
 from itertools import islice
+from re import Pattern
 from types import (
     BuiltinMethodType,
     CodeType,
@@ -32,6 +35,7 @@ from rafterd.objects.records import per_class
 
 _DIGITS: Final = " \r\n"
 _LENGTH: Final = 20
+_SINGLE_VALUES: Final = (*ATOMS, bytes, date, timedelta, Decimal, Pattern)
 _PARTS_MAX: Final = 20_000
 """How many functions, constants and items of tables are hashed for one model."""
 _WRAPPERS: Final[dict[type, tuple[str, ...]]] = {
@@ -84,11 +88,11 @@ def _parts(code: object, classes: list[type]) -> Iterator[object]:
             return
         value = pending.popleft()
         cls = type(value)
-        if cls in ATOMS or issubclass(cls, bytes | Enum):
+        if issubclass(cls, (*_SINGLE_VALUES, Enum)):
             yield value if cls is not int else hex(value)
-        elif cls in (list, tuple, dict):
+        elif cls in (list, tuple) or issubclass(cls, dict):
             room = max(0, _PARTS_MAX - len(pending))
-            pending += [*islice(value.items() if cls is dict else value, room)]
+            pending += [*islice(dict.items(value) if issubclass(cls, dict) else value, room)]
         elif cls in (set, frozenset):
             yield sorted(ascii(each) for each in [*value] if type(each) in ATOMS)
         elif cls is CodeType:
@@ -128,19 +132,24 @@ def _enclosed(function: FunctionType) -> Iterator[Any]:
 
 
 def _named(function: FunctionType, classes: list[type]) -> list[Any]:
-    """Return what a function names, except single values, which may be settings or counters."""
+    """Return what a function names, except single values that are not named as constants."""
     codes, names = [function.__code__], list[str]()
     for code in codes:
         codes += [each for each in code.co_consts if type(each) is CodeType]
         names += code.co_names
-    found = [*_enclosed(function), *map(function.__globals__.get, names)]
+    enclosed = [*_enclosed(function)]
+    found = [(name, function.__globals__.get(name)) for name in names]
     owners: list[Any] = [*classes]
-    for each in found:
+    for each in *enclosed, *(each for _, each in found):
         is_namespace = issubclass(type(each), type | ModuleType)
         owner: Any = each if is_namespace else type(each)
         package = owner.__module__ if isinstance(owner, type) else owner.__name__
         if str(package).partition(".")[0] not in sys.stdlib_module_names:
             owners.append(owner)
     names = [each for each in names if each == "__init__" or not each.startswith("__")]
-    found += [vars(each).get(name) for each in owners for name in names]
-    return [each for each in found if type(each) not in ATOMS and type(each) is not bytes]
+    found += [(name, vars(each).get(name)) for each in owners for name in names]
+    return enclosed + [
+        each
+        for name, each in found
+        if each is not None and (name.isupper() or not issubclass(type(each), _SINGLE_VALUES))
+    ]

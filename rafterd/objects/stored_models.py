@@ -8,8 +8,9 @@ need. Its *notes* have the JSON to validate, and the *patches* that restore the 
 is the one before the image, they have only its trailing whitespace.
 
 The JSON of a model with validators ends with a stamp of `model_stamps`. A reader with the same
-stamp does not run them. It also applies the *pins*: patches for the single values outside the JSON,
-which other readers leave to their own code.
+stamp does not run them. It also applies the *pins*: patches for the numbers and times outside the
+JSON, which may be from the clock. Other attributes outside the JSON are left to the reader's code,
+since they may be secrets or belong to one process.
 """
 
 from __future__ import annotations
@@ -18,15 +19,13 @@ import contextlib
 import functools
 import json
 from collections.abc import Iterable, Iterator
-from datetime import date, time, timedelta
-from decimal import Decimal
-from enum import Enum
+from datetime import date, datetime, time
 from typing import Any, Final, NamedTuple
-from uuid import UUID
 
 from msgspec.msgpack import decode, encode
 
 from rafterd.objects.model_checks import MASK, checked_input, is_due_to_edit
+from rafterd.objects.model_code import is_rewritten
 from rafterd.objects.model_json import (
     ATOMS,
     from_json,
@@ -58,7 +57,7 @@ _GIVEN: Final = "__pydantic_fields_set__"
 _ABSENT: Final = object()
 _PIN: Final = ["", ""]
 """The first step in the path of a pin. No model has that attribute, so 0.7.0 skips the pin."""
-_SINGLE_VALUES: Final = (int, float, str, bytes, date, time, timedelta, Decimal, UUID, Enum)
+_PINNED: Final = (int, float, date, datetime, time)
 
 
 class _Patch(NamedTuple):
@@ -150,10 +149,13 @@ def _stamped(checked: _Checked, choices: Iterable[Runs]) -> object:
     """Return the form whose reader runs the least code and still gets the twin, or None."""
     cls = type(checked.twin)
     patched = [each.path for each in checked.patches]
-    found = _pins(checked.twin, [_PIN]) if _has_hidden(cls) else ()
+    found = _pins(checked.twin, [_PIN]) if _hidden(cls) else ()
     pins = [each for each in found if each.path[1:] not in patched]
     if pins and _form(checked, "", pins) is None:  # the model has something like a lock
         pins = []
+    stored = {each.path[-1][0] for each in checked.patches + pins}
+    if any(is_rewritten(cls, None, name) for name in _hidden(cls) - stored):
+        choices = [each for each in choices if each is not Runs.NOTHING]  # a default may not last
     for runs in choices:
         with contextlib.suppress(Exception):
             model = _read(cls, checked.text, checked.patches + pins, runs)
@@ -163,16 +165,18 @@ def _stamped(checked: _Checked, choices: Iterable[Runs]) -> object:
 
 
 @per_class
-def _has_hidden(cls: Any) -> bool:
-    """Tell whether a model, or one within it, has private or excluded attributes."""
-    return any(
-        each.get("serialization_exclude") or getattr(each.get("cls"), "__private_attributes__", ())
-        for each in schemas_in(cls)
-    )
+def _hidden(cls: Any) -> set[str]:
+    """Return the private and excluded attributes of a model, and of those within it."""
+    names: set[str] = set()
+    for each in schemas_in(cls):
+        if isinstance(model := each.get("cls"), type) and is_model(model):
+            names.update(vars(model)["__private_attributes__"])
+            names.update(name for name, field in fields_of(model).items() if field.info.exclude)
+    return names
 
 
 def _pins(value: Any, path: list[Any]) -> Iterator[_Patch]:
-    """Yield a patch for each private or excluded attribute with a single value of its own."""
+    """Yield a patch for each private or excluded attribute with a number or time of its own."""
     cls = type(value)
     if cls in (list, tuple, dict):
         for at, each in enumerate(_items(value)):
@@ -183,7 +187,7 @@ def _pins(value: Any, path: list[Any]) -> Iterator[_Patch]:
         place = [*path, [name, input_key(name, info) if field else name]]
         if field and not info.exclude:
             yield from _pins(each, place)
-        elif info and isinstance(each, _SINGLE_VALUES) and not is_exactly(each, info.default):
+        elif info and type(each) in _PINNED and not is_exactly(each, info.default):
             field = field or other_field(cls)
             with contextlib.suppress(NoImage):
                 yield _Patch(place, decode(encode(field.pack(each))), field.signature, False)

@@ -201,6 +201,34 @@ def test_a_lock_and_an_index_are_made_again_and_the_expiry_is_not():
         assert found._by_password["a"] is found.users[0]
 
 
+def test_a_private_text_is_not_stored_but_made_by_the_reader():
+    class Sealed(Session):
+        _key: str = ""
+
+        def model_post_init(self, _):
+            self.expires, self._key = WORLD.now + 60, f"key {WORLD.now}"
+
+    packed = pack(sealed := Sealed(**{"pass": "a"}))
+    text = sealed.model_dump_json(by_alias=True, round_trip=True)
+    assert msgspec.msgpack.decode(packed).rstrip() == text
+    found, _ = later(packed, Sealed)
+    assert (found.expires, found._key) == (sealed.expires, f"key {WORLD.now}")
+
+
+@pytest.mark.parametrize("name", ["_is_over", "is_over"])
+def test_an_attribute_that_was_written_with_its_default_is_made_by_the_reader(name):
+    class Offer(BaseModel):
+        until: int
+        is_over: bool = Field(False, exclude=True)
+        _is_over: bool = False
+
+        def model_post_init(self, _):
+            if WORLD.now > self.until:
+                self.is_over = self._is_over = True
+
+    assert getattr(later(pack(Offer(until=WORLD.now)), Offer)[0], name)
+
+
 def test_a_validator_still_chooses_the_member_of_a_union():
     def short(text):
         if len(text) > 2:
@@ -216,9 +244,16 @@ def test_a_validator_still_chooses_the_member_of_a_union():
 
 
 PROGRAM = """
+from collections import defaultdict
+from decimal import Decimal
+from typing import ClassVar
 from pydantic import BaseModel, model_validator
 
 FACTORS = {"EUR": 1}
+RATES = defaultdict(int, USD=1)
+UNIT = 1
+SCALE = Decimal(1)
+runs = 0
 
 def converted(price):
     return price
@@ -230,6 +265,7 @@ class Steps:
 STEPS = Steps()
 
 class Item(BaseModel):
+    LATEST: ClassVar[int] = 1
     price: int
     version: int = 1
     _double: int = 0
@@ -237,6 +273,7 @@ class Item(BaseModel):
     @model_validator(mode="after")
     def migrate(self):
         self.price = STEPS.run(converted(self.price)) * FACTORS["EUR"] * self.factor()
+        self.price *= RATES["USD"] * UNIT * int(SCALE) * self.LATEST + runs
         self._double = 2 * self.price
         return self
 
@@ -258,12 +295,21 @@ def item_of(text):
         ("return price\n", "return 2 * price\n"),
         ("price + 0", "price + 5"),
         ('{"a"}', '{"a", "b"}'),
+        ("USD=1", "USD=2"),
+        ("UNIT = 1", "UNIT = 2"),
+        ("Decimal(1)", "Decimal(2)"),
+        ("[int] = 1", "[int] = 2"),
     ],
 )
 def test_an_edit_of_a_validator_or_of_what_it_names_migrates_stored_values(edit):
     packed = pack(item_of(PROGRAM)(price=5))
     found, _ = later(packed, item_of(PROGRAM.replace(*edit)))
     assert (found.price, found._double) == (10, 20)
+
+
+def test_a_variable_that_a_validator_names_migrates_nothing():
+    packed = pack(item_of(PROGRAM)(price=5))
+    assert later(packed, item_of(PROGRAM.replace("runs = 0", "runs = 1")))[0].price == 5
 
 
 def test_a_migration_that_looks_up_its_steps_runs_for_a_new_version():
