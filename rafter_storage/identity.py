@@ -185,14 +185,14 @@ def read_identity(directory: DataDirectory) -> Identity:
         raise IdentityError(f"{path} is damaged: {error}") from error
     if not isinstance(fields, dict) or not isinstance(fields.get("format"), int):
         raise IdentityError(f"{path} is damaged: it names no format")
+    is_intact = fields.pop("checksum", None) == json_checksum(fields)
     if fields["format"] != IDENTITY_FORMAT:
         refusal = IdentityError(
             f"{path} has format {fields['format']}, this program reads {IDENTITY_FORMAT}: "
             "start the version of rafterd that wrote it"
         )
-        raise mark_newer(refusal) if fields["format"] > IDENTITY_FORMAT else refusal
-    checksum = fields.pop("checksum", None)
-    if checksum != json_checksum(fields):
+        raise mark_newer(refusal) if is_intact and fields["format"] > IDENTITY_FORMAT else refusal
+    if not is_intact:
         raise IdentityError(f"{path} is damaged: its checksum does not match")
     try:
         identity = Identity(

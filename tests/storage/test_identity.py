@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.newer_data import is_newer_data
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError, IdentityError
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
@@ -127,6 +128,15 @@ def test_other_format_is_refused_before_anything_else_is_read(tmp_path: Path, ve
     expected = f"identity has format {version}, this program reads 2: start the version of rafterd"
     with pytest.raises(IdentityError, match=expected):
         load(tmp_path / "n1")
+
+
+def test_a_flipped_bit_in_the_format_is_not_taken_for_a_newer_version(tmp_path: Path) -> None:
+    load(tmp_path / "n1")
+    path = tmp_path / "n1/identity"
+    path.write_text(path.read_text().replace('"format": 2', '"format": 3'))
+    with pytest.raises(IdentityError) as refusal:
+        load(tmp_path / "n1")
+    assert not is_newer_data(refusal.value)
 
 
 @pytest.mark.parametrize("text", ["[]", "{}", '{"format": "2"}', '{"format": 2}', "null"])
