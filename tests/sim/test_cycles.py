@@ -5,7 +5,9 @@ from typing import cast
 import pytest
 
 from rafter_kv.server.transactions.division import GroupPart
+from rafter_storage.errors import StorageError
 from rafterd.counters import Counter
+from rafterd.multiraft.host.replica_making import Unservable
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from rafterd.testing.world import Violation
 from tests.sim.damage import condemn, missing_redundancy
@@ -86,3 +88,18 @@ def test_so_is_one_that_was_installing_a_snapshot(monkeypatch: pytest.MonkeyPatc
         bring_back(node)
         let_pass(cluster, 5.0)
         assert node._shared.total(Counter.REPAIRS_TOTAL) == 1
+
+
+@pytest.mark.parametrize("error", [StorageError, Unservable])
+def test_and_one_that_cannot_be_opened_beside_the_others(
+    error: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(_machine: WatchedMachine) -> int:
+        monkeypatch.undo()
+        raise error("a planted fault")
+
+    with scripted() as cluster:
+        monkeypatch.setattr(WatchedMachine, "open", fail)
+        condemn(cluster.nodes[2], 1)
+        await_repair(cluster)
+        assert WatchedMachine.open is not fail

@@ -9,6 +9,7 @@ import logging
 import random
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from typing import Any
 
 from rafter_core import Membership
@@ -147,7 +148,7 @@ class Groups:
             if recovering.done():
                 self._give_up(group, recovering)
             else:  # a thread cannot be cancelled
-                recovering.add_done_callback(lambda _: self._give_up(group, recovering))
+                recovering.add_done_callback(partial(self._give_up, group))
                 await asyncio.wait([recovering])
             raise
         if self._is_ended:
@@ -159,6 +160,8 @@ class Groups:
         except Unservable as error:
             self._stopped(group, str(error))
             raise
+        finally:
+            del recovering  # its exception refers to this frame
         if prepare is not None:
             prepare(recovered.machine)
         self._begin(recovered, initial)
