@@ -75,9 +75,8 @@ class DataGroups:
             opened = self.host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
             self._connect(group, opened.machine)
             if self.is_restart:
-                front_end = self.scripts.front_end
-                expected = front_end.clients.statistics.expected_slots
-                expected.note_restart(front_end.table, group, monotonic())
+                statistics = self.scripts.front_end.clients.statistics
+                statistics.expected_slots.note_restart(group, monotonic())
 
     async def open_beside(self, group: int, own_id: int) -> None:
         """Open a newly assigned group without blocking the others. Raises Unservable."""

@@ -169,7 +169,7 @@ class SimNode:
         boot = ShardBoot(
             self._config, self._identity, number, self._shared,
             None, links, NodeTls(self._config),  # type: ignore[arg-type]  # no supervisor to tell
-            self._mailboxes,
+            self._mailboxes, is_restart=self._starts > 1,
         )  # fmt: skip
         files: Any = ProcessFiles(self.disk.files)
         disk = self.disk

@@ -122,7 +122,7 @@ def _former_groups(
     groups = {group for group in asked if expected.is_misdirected(host.address, group, now_seconds)}
     if is_scan or not is_primary:
         groups.update(group for group in asked if expected.has_stood_for(group, now_seconds))
-        for lost_first, lost_last in expected.lost_slots(now_seconds):
+        for lost_first, lost_last in expected.lost_slots(table, now_seconds):
             groups.update(table.group_by_slot[max(first, lost_first) : min(last, lost_last) + 1])
     return groups
 

@@ -37,11 +37,10 @@ class ExpectedSlots:
         elif self._led_until.get(group) == _LEADING:
             self._led_until[group] = now_seconds
 
-    def note_restart(self, table: SlotTable, group: int, now_seconds: float) -> None:
+    def note_restart(self, group: int, now_seconds: float) -> None:
         """Record a group that the shard may have led before it started, with unknown slots."""
         self._led_until.setdefault(group, now_seconds)
-        if table.epoch:
-            self._note_lost(ALL_SLOTS[0], now_seconds)
+        self._note_lost(ALL_SLOTS[0], now_seconds)
 
     def note_table(self, old: SlotTable, new: SlotTable, now_seconds: float) -> None:
         """Record the ranges that a migration has changed, of groups that the shard stood for."""
@@ -65,8 +64,10 @@ class ExpectedSlots:
         listed_seconds = self._stood_in_at.get(group, -_LEADING)
         return now_seconds - max(led_seconds, listed_seconds) < MEMORY_SECONDS
 
-    def lost_slots(self, now_seconds: float) -> Slots:
+    def lost_slots(self, table: SlotTable, now_seconds: float) -> Slots:
         """Return the slots that may have migrated from such a group within MEMORY_SECONDS."""
+        if not table.epoch:
+            return ()
         since_seconds = now_seconds - MEMORY_SECONDS
         return joined(slots for slots, seconds in self._lost_at.items() if seconds > since_seconds)
 

@@ -34,7 +34,7 @@ def store_tags(front_end: FakeFrontEnd) -> None:
 def restart(front_end: FakeFrontEnd, seconds_ago: float = 0.0) -> None:
     expected = front_end.clients.statistics.expected_slots
     for group in OWN:
-        expected.note_restart(front_end.table, group, monotonic() - seconds_ago)
+        expected.note_restart(group, monotonic() - seconds_ago)
 
 
 @pytest.fixture
