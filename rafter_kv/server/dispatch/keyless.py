@@ -28,8 +28,10 @@ from rafter_kv.data.search.protocol import UNDEFINE
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.server.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.server.front_end.discovery.topology import (
+    ClusterView,
     followed_groups,
     groups_in_doubt,
+    has_primary_per_group,
     own_groups,
 )
 from rafter_kv.server.front_end.in_flight.reply_slot import (
@@ -44,7 +46,7 @@ from rafter_kv.slots import slot_of_pattern
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.discovery.expected_slots import ClientHost
     from rafter_kv.server.front_end.front_end import Groups
-    from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+    from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, ReplySlot
     from rafter_kv.slot_table import SlotTable
 
 _TAG_SEARCH_BYTES: Final = 64 << 10
@@ -94,9 +96,9 @@ def _of_shard(
     groups = {*own_groups(view)}
     is_primary = bool(groups)
     if not is_primary and not spec.is_write:
-        groups = followed_groups(view)
+        groups = _of_replica(view, table, source)
     if spec.routing in (Routing.WALK, Routing.CURSOR) and source.client_host is not None:
-        groups |= _former_groups(table, spec, command, source.client_host, is_primary)
+        groups |= _former_groups(view, table, spec, command, source.client_host, is_primary)
     is_scan = spec.routing is Routing.CURSOR  # which adds the slots itself after a migration
     if (is_flush or spec.routing is Routing.WALK) if table.epoch else is_scan:
         for first, last in expected_slots(source):
@@ -104,8 +106,28 @@ def _of_shard(
     return sorted(groups)
 
 
+def _of_replica(view: ClusterView, table: SlotTable, source: CommandSource) -> set[int]:
+    """Return the groups of a replica's primary, unless the client still takes it for a primary.
+
+    Such a client adds up the replies, so it gets its groups here only if it lacks another primary.
+    """
+    host, former = source.client_host, set[int]()
+    if host is not None and not source.readonly:
+        for first, last in expected_slots(source):
+            former.update(table.group_by_slot[first : last + 1])
+        former = {group for group in former if host.expected.has_stood_for(group, monotonic())}
+    if not former:
+        return followed_groups(view)
+    return former if has_primary_per_group(view) else set()
+
+
 def _former_groups(
-    table: SlotTable, spec: CommandSpec, command: list[bytes], host: ClientHost, is_primary: bool
+    view: ClusterView,
+    table: SlotTable,
+    spec: CommandSpec,
+    command: list[bytes],
+    host: ClientHost,
+    is_primary: bool,
 ) -> set[int]:
     """Return the groups that a listing adds for clients that have missed a change of topology.
 
@@ -115,7 +137,7 @@ def _former_groups(
     """
     expected, now_seconds = host.expected, monotonic()
     is_scan, tag_slot = spec.routing is Routing.CURSOR, _slot_of_listing(spec, command)
-    if is_primary and tag_slot is None:
+    if tag_slot is None and (is_primary or not (is_scan or has_primary_per_group(view))):
         return {g for g in table.groups if is_scan and expected.has_stood_for(g, now_seconds)}
     first, last = ALL_SLOTS[0] if tag_slot is None else (tag_slot, tag_slot)
     asked = {*table.group_by_slot[first : last + 1]}

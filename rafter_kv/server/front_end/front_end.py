@@ -114,7 +114,6 @@ class ClientConnection(MemoryHolder):
         "name",
         "peer_address",
         "queued",
-        "readonly",
         "silent_count",
         "user",
         "watched",
@@ -137,7 +136,6 @@ class ClientConnection(MemoryHolder):
         self.database = 0
         self.blocked: KeyWaiter | None = None
         """The blocking command in progress."""
-        self.readonly = False
         self.user = EVERYTHING
         self.silent_count = 0
         """How many of the next commands get no reply (CLIENT REPLY): 1, or ALL_COMMANDS."""

@@ -154,6 +154,14 @@ def followed_groups(view: ClusterView) -> set[int]:
     return set() if primary is None else {group.group for group in topology.served[primary]}
 
 
+def has_primary_per_group(view: ClusterView) -> bool:
+    """Return whether no shard stands for more than one group.
+
+    A client that then takes a replica for a primary must lack another primary.
+    """
+    return all(len({each.group for each in led}) <= 1 for led in Topology(view).served.values())
+
+
 def groups_in_doubt(view: ClusterView) -> list[int]:
     """Return the groups without a leader, and those whose leader cannot be reached."""
     reachable = {node.node for node in view.nodes if node.is_reachable}

@@ -61,6 +61,7 @@ class CommandSource:
         "listed_slots",
         "new_script_share",
         "protocol",
+        "readonly",
         "trip_seconds_max",
     )
 
@@ -81,6 +82,8 @@ class CommandSource:
         self.client_host: ClientHost | None = None
         """Set on a shard's port."""
         self.protocol = 2
+        self.readonly = False
+        """Whether it has sent READONLY, as cluster clients do at replicas."""
 
     def slot_completed(self, slot: ReplySlot) -> None:
         """Handle a slot that has all its replies. Called by `ReplySlot.complete`."""

@@ -95,14 +95,52 @@ def test_a_replica_reads_the_keys_of_its_primary_and_takes_no_flush(
     assert front_end.submitted == []
 
 
-def test_a_replica_also_lists_what_it_may_have_led(
+def test_scan_at_a_replica_also_lists_what_it_may_have_led(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     front_end.leaders = {group: 3 if group == 4 else 2 for group in front_end.groups}
     restart(front_end)
     with redis.Redis(port=shard.port) as client:
-        assert client.scan()[1] == client.keys() == keys_of(OWN)
+        assert client.scan()[1] == keys_of(OWN)
+        assert client.keys() == keys_of([2, 6])
         assert client.dbsize() == 2
+
+
+def lose_groups(front_end: FakeFrontEnd, leaders: dict[int, int]) -> None:
+    for group in leaders:
+        for is_here in True, False:
+            front_end.clients.statistics.expected_slots.note_leader(group, is_here, monotonic())
+    front_end.leaders.update(leaders)
+
+
+@pytest.mark.parametrize("has_reconnected", [False, True])
+def test_a_former_primary_adds_nothing_to_the_sums_of_a_client_that_knows_its_successor(
+    front_end: FakeFrontEnd, shard: FakeServer, has_reconnected: bool
+) -> None:
+    with redis.Redis(port=shard.port) as client:
+        client.get(tag_of(2)) if has_reconnected else client.ping()
+        lose_groups(front_end, dict.fromkeys(OWN, 2))
+        if has_reconnected:
+            client.connection_pool.disconnect()
+        assert [client.keys(), client.dbsize()] == [[], 0]
+        assert client.pipeline().keys().dbsize().execute() == [[], 0]
+        assert client.scan()[1] == keys_of(OWN)
+        client.readonly()
+        assert [client.keys(), client.dbsize()] == [keys_of(OWN), len(OWN)]
+        assert client.pipeline().keys().dbsize().execute() == [keys_of(OWN), len(OWN)]
+
+
+def test_a_former_primary_answers_for_its_group_if_the_client_cannot_know_its_successor(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    keys = [key for key in keys_of([*front_end.groups]) if slot_of(key) >= 8192]
+    front_end.move(range(16384), 2)
+    front_end.move(range(8192, 16384), 4)
+    front_end.leaders[2] = 2
+    with redis.Redis(port=shard.port) as client:
+        client.ping()
+        lose_groups(front_end, {4: 3})
+        assert [sorted(client.keys()), client.dbsize()] == [keys, len(keys)]
 
 
 def test_a_shard_waits_for_the_groups_of_a_lost_node_which_it_may_lead_next(
@@ -271,7 +309,8 @@ def test_scan_finds_a_tag_that_has_migrated_for_a_client_that_has_sent_no_key(
         front_end.leaders = dict.fromkeys(front_end.groups, 2)
     assert scan_tag(shard, tag) == [tag]
     with redis.Redis(port=shard.port) as client:
-        assert client.keys().count(tag) == (0 if is_primary else 1)
+        assert client.keys(tag + b"*").count(tag) == (0 if is_primary else 1)
+        assert client.keys().count(tag) == 0, "the client may know all primaries"
 
 
 def test_keys_is_complete_for_a_client_that_certainly_lacks_a_primary(
