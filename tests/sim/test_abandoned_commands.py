@@ -5,6 +5,9 @@ import contextlib
 
 import pytest
 
+from rafter_core.slices import WAITING
+from rafter_kv.server.dispatch import splitter
+from rafter_kv.server.dispatch.splitter import splitting
 from tests.nemesis.clients import Connection
 from tests.sim.load import GAVE_UP, Application
 from tests.sim.plans import CLIENT_PORT
@@ -238,3 +241,36 @@ def test_a_close_that_a_paused_socket_reports_late_drops_nothing():
             sender.send([push(FAR, bytes(20_000))], reads=False)
         sender.finish()
         assert lengths(cluster, node) == [1, 0]
+
+
+@pytest.mark.interpreted
+def test_a_large_command_that_was_being_divided_is_dropped_with_those_before_it(monkeypatch):
+    def slowly(*arguments):
+        loop = asyncio.get_running_loop()
+        done = loop.time() + 4.0
+        loop.call_at(done + 0.1, slices.wake)
+        while loop.time() < done:
+            yield WAITING
+        return (yield from splitting(*arguments))
+
+    monkeypatch.setattr(splitter, "splitting", slowly)
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            slices = cluster.nodes[node].shards[0].services.front.slices
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            leaving.send([push(FAR), (b"RPUSH", NEAR, *[b"job"] * 300)])
+        assert leaving.finish() == {GAVE_UP: 1}
+        assert lengths(cluster, node) == [0, 0]
+
+
+def test_a_failover_that_is_over_drops_nothing():
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            leaving.send([push(FAR)])
+        for each in cluster.nodes.values():
+            each.disk.sync_seconds = (0.5, 0.5)
+        leaving.send([push(FAR), *[(b"LLEN", FAR)] * 100, push(NEAR)])
+        assert leaving.finish() == {GAVE_UP: 2}
+        let_pass(cluster, 3.0)
+        assert lengths(cluster, node) == [1, 1]

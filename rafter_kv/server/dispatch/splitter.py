@@ -25,6 +25,7 @@ from rafter_kv.server.dispatch.read_only_sort import sort_read_only
 from rafter_kv.server.front_end.acl.user import User
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
+from rafter_kv.server.front_end.patience import ABANDONED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
@@ -240,7 +241,9 @@ def _submit_large(
         split = yield from splitting(spec, command, table.group_by_slot, front_end.feature_level)
         if front_end.table is table:
             break
-    if len(split.by_group) > 1 and _becomes_transaction(spec, slot):
+    if slot.is_abandoned():  # the commands before it may have been dropped meanwhile
+        deliver((slot,), (position,), (ABANDONED,))
+    elif len(split.by_group) > 1 and _becomes_transaction(spec, slot):
         slot.connection.execute_alone(slot, position, command)
     else:
         gather, first = LargeGather(slot, position, split, spec.is_write, front_end.slices), 0

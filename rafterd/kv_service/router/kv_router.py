@@ -146,13 +146,11 @@ class KvRouter(Router):
     def _watch_leader(self, route: Route) -> None:
         """Note a failover if the commands of a route cannot be sent, or their term has ended."""
         batches = route.outstanding
-        if not (batches or route.queue.commands):
-            route.waiting_term = -1
-            return
-        is_cut_off = not self._leaders.find(route) or (bool(batches) and batches[0].target is None)
-        if is_cut_off or route.has_new_term():
-            self._note_failover(route)
-        route.waiting_term = route.term
+        if batches or route.queue.commands:
+            is_unsent = bool(batches) and batches[0].target is None
+            if not self._leaders.find(route) or is_unsent or route.has_new_term():
+                self._note_failover(route)
+        route.waiting_term = route.term if batches or route.queue.commands else -1
 
     def _note_failover(self, route: Route) -> None:
         self.round_trips.failover_seconds, route.waiting_term = self._now_seconds(), route.term
