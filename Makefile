@@ -36,7 +36,7 @@ export RAFTER_PROFILE ?= $(if $(filter true,$(CI)),auto,0)
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: release-check bench-costs bench-versions dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest test-lowest-sample tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: release-check bench-costs bench-versions bench-instructions both-versions dist image soak transcripts help venv compile run cluster test test-slow test-all test-library test-conda test-containers test-lowest test-lowest-sample tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 # List the targets.
 help:
@@ -111,7 +111,7 @@ test-slow: $(COMPLETE) tools programs $(REWRITTEN) ## Run the tests that CI adds
 test-all: export RAFTER_TEST_ALL := 1
 test-all: export PYTEST_TIMEOUT := 600
 test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis \
-  iproute2 nftables
+  iproute2 nftables valgrind
 test-all: $(COMPLETE) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run both and the long tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not alone')
 	$(if $(ARGS),,$(PYTEST) -m alone tests/bench tests/cluster)
@@ -301,12 +301,17 @@ bench-compare bench-costs bench-library bench-job-queues bench-failover: bench-%
 	@$(BIN)/python -m bench $(subst -,_,$*) $(ARGS)
 
 # Compare the checkout with the last release, or with the compiled installation in OLD=DIRECTORY.
-bench-versions: $(COMPLETE)
+bench-versions: both-versions
+	$(BIN)/python -m bench versions $(OLD) $(VERSIONS)/new $(ARGS)
+
+bench-instructions: both-versions
+	$(BIN)/python -m bench instructions $(VERSIONS)/new --against $(OLD) $(ARGS)
+
+both-versions: $(COMPLETE)
 	rm -rf $(VERSIONS)/new
 	$(INSTALL_PROFILED) --target $(VERSIONS)/new .
 	$(MAKE) --no-print-directory $(OLD)
 	@[ -e $(OLD)/rafter__mypyc.*.so ] || { echo "OLD is not compiled: use pip install --target" >&2; exit 1; }
-	$(BIN)/python -m bench versions $(OLD) $(VERSIONS)/new $(ARGS)
 
 LAST_RELEASE = $$($(BIN)/python -c 'from tests.cluster.releases import RELEASES; print(RELEASES[max(RELEASES)])')
 OLD ?= $(VERSIONS)/$(LAST_RELEASE)/installed

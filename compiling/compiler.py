@@ -162,7 +162,7 @@ def _compile(root: Path, say: Say) -> Compiled:
             kind, obstacle = PROFILE_FAILED, str(error)
     if obstacle:
         say(f"linking without a profile, so rafter needs about a tenth more CPU: {obstacle}")
-        run([*c_compiler(), "-shared", "-s", *objects, "-o", compiled.library])
+        run([*c_compiler(), "-shared", *objects, "-o", compiled.library])
     stamp.write_text(f"{key} {kind}")
     return compiled
 

@@ -130,7 +130,7 @@ def link_with_profile(
         cores = parallel_jobs()
         with ThreadPoolExecutor(cores) as pool:
             list(pool.map(lambda c, o: run([*command, "-c", c, "-o", o]), sources, made))
-        linking = ["-shared", "-s", "-Wl,--allow-multiple-definition"]
+        linking = ["-shared", "-Wl,--allow-multiple-definition"]
         linking += [f"-flto={cores}"] if "-flto" in options else []
         run([*command, *linking, *made, *plain, "-o", target])
 

@@ -48,6 +48,13 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
         build=BUILD,
     )
     yield Step(
+        "instructions",
+        _make("bench-instructions", "--growth-max 0.01"),
+        modules=("bench", "tests.cluster.releases"),
+        build=BUILD,
+        obstacle=_missing("valgrind"),
+    )
+    yield Step(
         "soak", "make soak", modules=("tests.soak",), build=BUILD, obstacle=_missing("strace")
     )
     yield from _distributions(pythons)

@@ -1,0 +1,1 @@
+"""Counts the instructions of compiled servers under callgrind; see `__main__`."""

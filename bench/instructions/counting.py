@@ -1,0 +1,139 @@
+"""Starts the servers of some rows, runs their loads, and returns a profile of each."""
+
+from __future__ import annotations
+
+import compileall
+import random
+import socket
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+
+from bench.compare.rafter_members import ONE_LEADER
+from bench.instructions.profiles import Profile, read_profile
+from bench.instructions.rows import KEYS, ROWS, VALUE, Command, Row, Setup, key
+from bench.instructions.world import CountFailed, World, new_world
+from compiling.finder import PACKAGES
+from compiling.toolchain import parallel_jobs
+from tests.cluster.kit import Cluster
+from tests.support.ports import HOST, free_ports
+
+_HERE = Path(__file__).parent
+_ONLY_RAFTER = (Setup.THREE_NODES, Setup.LIBRARY)
+CONFIG = {"storage": 'sync = "inline"\nsegment_bytes = 16777216'}
+FIRST_BATCHES = 280
+"""Writes, and reads, before the first row: numbers up to 256 are cheaper in Python."""
+
+
+def count_rafter(build: Path, names: Sequence[str]) -> dict[str, Profile]:
+    """Return the profiles of some rows with a build. A row of three nodes has two."""
+    for package in PACKAGES:  # under callgrind this would take minutes
+        compileall.compile_dir(build / package, quiet=1)
+    setups = dict.fromkeys(ROWS[name].setup for name in names)
+    with ProcessPoolExecutor(parallel_jobs()) as pool:
+        parts = pool.map(partial(_count_setup, build, names), setups)
+        return {name: profile for part in parts for name, profile in part.items()}
+
+
+def _count_setup(build: Path, names: Sequence[str], setup: Setup) -> dict[str, Profile]:
+    chosen = [name for name in names if ROWS[name].setup is setup]
+    roles = [": leader", ": follower"] if setup is Setup.THREE_NODES else [""]
+    with new_world() as world:
+        return dict(_count(world, _start_rafter(world, build, setup), chosen, roles))
+
+
+def count_redis(program: str, names: Sequence[str]) -> dict[str, Profile]:
+    """Return the profiles of the rows that need one server, for a Redis that syncs each write."""
+    chosen = [name for name in names if ROWS[name].setup not in _ONLY_RAFTER]
+    if not chosen:
+        return {}
+    with new_world() as world:
+        port = free_ports()
+        settings = ["--bind", HOST, "--port", str(port), "--save", "", "--appendonly", "yes"]
+        world.start([program, *settings, "--appendfsync", "always"], "epoll_wait")
+        _fill(world, port)
+        return dict(_count(world, port, chosen, [""]))
+
+
+def _start_rafter(world: World, build: Path, setup: Setup) -> int:
+    """Start and fill the servers, and return the port of the first, which leads."""
+    python = [sys.executable, str(_HERE / "launcher.py"), str(build)]
+    if setup is Setup.LIBRARY:
+        port = free_ports(2)
+        world.start([*python, str(_HERE / "proposer.py"), str(port), str(port + 1)], "epoll_wait")
+        world.wait_for_port(port)
+        with _connections(world, port, 1) as (client,):
+            for _ in range(FIRST_BATCHES):
+                world.exchange({client: _encoded([(b"PROPOSE",)])}, 1)
+        return port
+    nodes, groups = (3 if each is setup else 1 for each in (Setup.THREE_NODES, Setup.THREE_GROUPS))
+    cluster = Cluster(world.directory, nodes, groups=groups, extra=CONFIG, extra_of_node=ONE_LEADER)
+    for node in cluster:
+        program = [str(build / "rafterd" / "__main__.py"), "--config", str(node.config_path)]
+        world.start([*python, *program], "epoll_pwait", is_counted=node.node < 3)
+    _fill(world, cluster[1].client_port)
+    return cluster[1].client_port
+
+
+def _fill(world: World, port: int) -> None:
+    """Create the keys, once the servers have nothing left to do about their start."""
+    world.wait_for_port(port)
+    for _ in range(100):  # an election, and the newest feature level
+        world.advance(50)
+    with _connections(world, port, 1) as (client,):
+        for first in range(FIRST_BATCHES):
+            pairs = (word for at in range(first, KEYS, FIRST_BATCHES) for word in (key(at), VALUE))
+            world.exchange({client: _encoded([(b"MSET", *pairs)])}, 1)
+        world.advance(200)  # the next tick is then a whole one away
+        # A shard samples commands for the split policy, and more of the first ones.
+        for _ in range(FIRST_BATCHES):
+            world.exchange({client: _encoded([(b"GET", b"none")] * 140)}, 140)
+
+
+def _count(
+    world: World, port: int, names: Sequence[str], roles: Sequence[str]
+) -> Iterator[tuple[str, Profile]]:
+    counted = dict(zip(roles, world.servers, strict=False))
+    for name in names:
+        row, rng = ROWS[name], random.Random(1)
+        with _connections(world, port, row.clients) as clients:
+            _run(world, clients, row, rng)
+            for server in counted.values():
+                server.start_counting()
+            world.waited_ms = 0
+            _run(world, clients, row, rng)
+            for role, server in counted.items():
+                yield name + role, read_profile(server.dump(), row.operations)
+            if world.waited_ms:
+                raise CountFailed(f"{name} waited for a timer or a thread, so it would not repeat")
+
+
+def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: random.Random) -> None:
+    for _ in range(row.rounds):
+        requests, commands = {}, []
+        for client in clients:
+            commands = [command for _ in range(row.depth) for command in row.operation(rng)]
+            requests[client] = _encoded(commands)
+        world.exchange(requests, len(commands))
+        if row.round_ms:
+            world.advance(row.round_ms)
+
+
+@contextmanager
+def _connections(world: World, port: int, count: int) -> Iterator[list[socket.socket]]:
+    with ExitStack() as stack:
+        clients = [
+            stack.enter_context(socket.create_connection((HOST, port))) for _ in range(count)
+        ]
+        world.exchange(dict.fromkeys(clients, _encoded([(b"PING",)])), 1)
+        yield clients
+
+
+def _encoded(commands: Iterable[Command]) -> bytes:
+    return b"".join(
+        b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
+        for words in commands
+    )

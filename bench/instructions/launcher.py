@@ -1,0 +1,30 @@
+"""Runs a program with one compiled build of rafter: `python launcher.py BUILD FILE [ARGUMENT]...`.
+
+BUILD is a checkout with build/compiled, or a directory made by `pip install --target`.
+"""
+
+import runpy
+import sys
+from pathlib import Path
+
+
+def run() -> None:
+    """Run the file. Exits if the build would run interpreted."""
+    build, program = Path(sys.argv[1]), sys.argv[2]
+    del sys.argv[:2]
+    # An editable install has a finder for its own build.
+    sys.meta_path[:] = [each for each in sys.meta_path if type(each).__name__ != "CompiledFinder"]
+    sys.path[:1] = [str(build)]
+    if (build / "build" / "compiled").is_dir():
+        from compiling.finder import CompiledFinder
+
+        sys.meta_path.insert(0, CompiledFinder(str(build / "build" / "compiled")))
+    from rafter_kv.compilation import is_compiled
+
+    if not is_compiled():
+        sys.exit(f"{build} is not compiled, or has changed since")
+    runpy.run_path(program, run_name="__main__")
+
+
+if __name__ == "__main__":
+    run()

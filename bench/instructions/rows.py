@@ -1,0 +1,121 @@
+"""The rows of the table: which servers run, and what their clients send."""
+
+from __future__ import annotations
+
+import enum
+import random
+from collections.abc import Callable
+from typing import NamedTuple
+
+KEYS = 10_000
+VALUE = b"x" * 64
+COLLECTIONS = 100
+MEMBERS = 20
+Command = tuple[bytes, ...]
+
+
+class Setup(enum.Enum):
+    """The servers of a row. Each has one shard, and syncs its log inline."""
+
+    ONE_GROUP = enum.auto()
+    IDLE = enum.auto()
+    """As ONE_GROUP, but with no earlier load to clean up after."""
+    THREE_GROUPS = enum.auto()
+    THREE_NODES = enum.auto()
+    LIBRARY = enum.auto()
+
+
+class Row(NamedTuple):
+    """A load. In each round, each client sends `depth` operations at once."""
+
+    operation: Callable[[random.Random], list[Command]]
+    """Returns the commands that count as one."""
+    clients: int
+    depth: int
+    rounds: int
+    setup: Setup = Setup.ONE_GROUP
+    round_ms: int = 0
+    """The time that passes after each round. Without any, no timer runs."""
+
+    @property
+    def operations(self) -> float:
+        """What the instructions are divided by: the operations, or without clients the seconds."""
+        return self.rounds * (self.clients * self.depth or self.round_ms / 1000)
+
+
+def key(number: int) -> bytes:
+    """Return the name of one of the KEYS strings that exist in every server."""
+    return b"key:%07d" % number
+
+
+def _any_key(rng: random.Random) -> bytes:
+    return key(rng.randrange(KEYS))
+
+
+def _set(rng: random.Random) -> list[Command]:
+    return [(b"SET", _any_key(rng), VALUE)]
+
+
+def _get(rng: random.Random) -> list[Command]:
+    return [(b"GET", _any_key(rng))]
+
+
+def _set_expiring(rng: random.Random) -> list[Command]:
+    seconds = b"%d" % rng.randrange(3600, 7200)  # the clock stands still, but deadlines must move
+    return [(b"SET", b"session:%d" % rng.randrange(1000), VALUE, b"EX", seconds)]
+
+
+def _hset(rng: random.Random) -> list[Command]:
+    name = b"hash:%d" % rng.randrange(COLLECTIONS)
+    return [(b"HSET", name, b"field:%d" % rng.randrange(MEMBERS), VALUE[:16])]
+
+
+def _zadd(rng: random.Random) -> list[Command]:
+    name, score = b"ranking:%d" % rng.randrange(COLLECTIONS), b"%d" % rng.randrange(10_000)
+    return [(b"ZADD", name, score, b"member:%d" % rng.randrange(MEMBERS))]
+
+
+def _xadd(rng: random.Random) -> list[Command]:
+    return [(b"XADD", b"stream:%d" % rng.randrange(COLLECTIONS), b"*", b"field", VALUE)]
+
+
+def _mget(rng: random.Random) -> list[Command]:
+    return [(b"MGET", *(_any_key(rng) for _ in range(10)))]
+
+
+def _multi(rng: random.Random) -> list[Command]:
+    counter = b"counter:%d" % rng.randrange(COLLECTIONS)
+    return [(b"MULTI",), (b"INCR", counter), *_set(rng), (b"EXEC",)]
+
+
+def _mset(rng: random.Random) -> list[Command]:
+    """Return an MSET whose hash tags lie in the first, second and last third of the slots."""
+    number = rng.randrange(KEYS)
+    keys = [b"{%b}%d" % (tag, number) for tag in (b"b", b"c", b"a")]
+    return [(b"MSET", *(word for name in keys for word in (name, VALUE)))]
+
+
+def _propose(_rng: random.Random) -> list[Command]:
+    return [(b"PROPOSE",)]
+
+
+ROWS = {
+    "SET 1": Row(_set, 1, 1, 100),
+    "GET 1": Row(_get, 1, 1, 100),
+    "SET 64": Row(_set, 64, 1, 10),
+    "GET 64": Row(_get, 64, 1, 10),
+    "SET 50x16": Row(_set, 50, 16, 4),
+    "GET 50x16": Row(_get, 50, 16, 4),
+    "HSET 50x16": Row(_hset, 50, 16, 4),
+    "ZADD 50x16": Row(_zadd, 50, 16, 4),
+    "XADD 50x16": Row(_xadd, 50, 16, 2),
+    "SET EX 50x16": Row(_set_expiring, 50, 16, 4),
+    "MGET of 10, 64": Row(_mget, 64, 1, 6),
+    "MULTI of 2, 64": Row(_multi, 64, 1, 6),
+    "idle, per second": Row(_get, 0, 0, 300, Setup.IDLE, round_ms=10),
+    "MSET over 3 groups, 16": Row(_mset, 16, 1, 16, Setup.THREE_GROUPS),
+    "3 nodes, SET 1": Row(_set, 1, 1, 100, Setup.THREE_NODES),
+    "3 nodes, SET 50x16": Row(_set, 50, 16, 4, Setup.THREE_NODES),
+    "propose 1": Row(_propose, 1, 1, 100, Setup.LIBRARY),
+    "propose 100": Row(_propose, 1, 100, 6, Setup.LIBRARY),
+}
