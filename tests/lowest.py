@@ -42,6 +42,7 @@ SAMPLE = {
     "tests/kv/data/search/evaluation/test_answers.py": "numpy pyroaring",
     "tests/kv/data/search/indexing/test_extraction.py": "pystemmer",
     "tests/kv/data/search/indexing/test_vectors.py": "numpy",
+    "tests/kv/data/state/test_key_usage.py": "librt",
     "tests/kv/server/script_effects/test_fiber.py": "greenlet",
     "tests/kv/server/test_clients.py": "redis",
     "tests/kv/tools/backup/test_backup_file.py": "isal xxhash",

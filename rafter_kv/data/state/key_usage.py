@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from array import array
 from random import Random
-from typing import Any, Final
+from typing import Final
 
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from rafter_kv.data.state.removed import RemovedBuckets
@@ -77,16 +77,12 @@ class UsageRules:
         return min(frequency + 1, FREQUENCY_MAX)
 
 
-def _new_table(capacity: int) -> Any:  # noqa: ANN401 - compiled code knows no array type
-    return array("q", [0]) * max(capacity, _CAPACITY_MIN)
-
-
-def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401 - an array
+def _find(table: vec[i64], fingerprint: i64) -> i64:
     """Return the index of a fingerprint, or else the complement of its free entry."""
     mask: i64 = len(table) - 1
     index = fingerprint & mask
     while True:
-        entry: i64 = table[index]
+        entry = table[index]
         if entry >> _RECORD_BITS == fingerprint:
             return index
         if not entry:
@@ -94,13 +90,13 @@ def _find(table: Any, fingerprint: i64) -> i64:  # noqa: ANN401 - an array
         index = index + 1 & mask
 
 
-def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401 - an array
+def _remove(table: vec[i64], gap: i64) -> None:
     """Free an entry, and move up those whose probe sequence passes it."""
     mask: i64 = len(table) - 1
     index = gap
     while True:
         index = index + 1 & mask
-        entry: i64 = table[index]
+        entry = table[index]
         if not entry:
             break
         if index - (entry >> _RECORD_BITS) & mask >= index - gap & mask:
@@ -109,16 +105,17 @@ def _remove(table: Any, gap: i64) -> None:  # noqa: ANN401 - an array
     table[gap] = 0
 
 
-def _resized(table: Any, capacity: int) -> Any:  # noqa: ANN401 - an array
-    other = _new_table(capacity)
-    for each in table:
-        entry: i64 = each
+def _resized(table: vec[i64], capacity: i64) -> vec[i64]:
+    other = vec[i64]([0] * max(capacity, _CAPACITY_MIN))
+    for entry in table:
         if entry:
-            other[~_find(other, entry >> _RECORD_BITS)] = each
+            other[~_find(other, entry >> _RECORD_BITS)] = entry
     return other
 
 
-_NO_RECORDS: Final = array("q", [0])
+def _no_records(bucket_count: int) -> list[vec[i64]]:
+    """Return buckets that share one table. It is too small for a record, so it never changes."""
+    return [vec[i64]([0])] * bucket_count
 
 
 class KeyUsage:
@@ -137,7 +134,7 @@ class KeyUsage:
         self.count = 0
         self.taken: bytes | None = None
         """The key whose use by the present write is already counted."""
-        self._tables: list[Any] = [_NO_RECORDS] * bucket_count
+        self._tables = _no_records(bucket_count)
         self._counts = [0] * bucket_count
         self._seed: i64 = rules.random.getrandbits(RANK_BITS) | 1
         self._initial = rules.now_ms >> _TICK_BITS << _TICK_BITS + 8 | FREQUENCY_OF_NEW
@@ -186,14 +183,16 @@ class KeyUsage:
 
     def clear(self) -> RemovedBuckets:
         """Remove all records, and return them to be freed incrementally."""
-        tables, self._tables = self._tables, [_NO_RECORDS] * len(self._tables)
+        tables, self._tables = self._tables, _no_records(len(self._tables))
         self._counts, self.count = [0] * len(tables), 0
-        return RemovedBuckets([table for table in tables if table is not _NO_RECORDS])
+        return RemovedBuckets([table for table in tables if len(table) > 1])
 
     def _fingerprint(self, position: i64) -> i64:
         """Return a secret permutation of the rank, so that no client can make long probes."""
         mixed = (position & RANK_COUNT - 1) * self._seed & RANK_COUNT - 1
-        return (mixed ^ mixed >> RANK_BITS // 2) or 1
+        if not mixed:  # `or` would box the result
+            return 1
+        return mixed ^ mixed >> RANK_BITS // 2
 
     def _set(self, position: i64, used_ms: i64, frequency: i64) -> None:
         number = position >> RANK_BITS

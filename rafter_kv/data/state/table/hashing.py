@@ -6,6 +6,7 @@ highest 16 of those are its *code*, which selects a page.
 
 from typing import Final
 
+from librt.strings import read_i64_be
 from xxhash import xxh3_64_digest
 
 BUCKET_BITS: Final = 10
@@ -23,14 +24,13 @@ _digest: Final = xxh3_64_digest
 def position_of(key: bytes) -> int:
     """Return the scan position of a key: its bucket, followed by its rank."""
     digest: bytes = _digest(key)  # an integer of 64 bits would be an object
-    rank = (digest[3] & 3) << 22 | digest[4] << 14 | digest[5] << 6 | digest[6] >> 2
-    return ((digest[6] & 3) << 8 | digest[7]) << RANK_BITS | rank
+    bits = read_i64_be(digest, 0)
+    return (bits & BUCKET_MASK) << RANK_BITS | bits >> BUCKET_BITS & RANK_COUNT - 1
 
 
 def bucket_of(key: bytes) -> int:
     """Return the number of a key's bucket."""
-    digest: bytes = _digest(key)
-    return (digest[6] & 3) << 8 | digest[7]
+    return position_of(key) >> RANK_BITS
 
 
 def rank_of(key: bytes) -> int:

@@ -27,6 +27,7 @@ from rafter_kv.data.state.table.records import (
     end_of,
     fits,
     key_at,
+    kind_at,
     offsets,
     select_slots,
     slot_at,
@@ -137,12 +138,16 @@ class KeyTable:
         return None
 
     def put(self, key: bytes, value: Value, deadline_ms: int, may_inline: bool) -> Value | None:
-        """Set a key and return its previous value. Without `may_inline` it becomes an object."""
+        """Set a key and return its previous value. Without `may_inline` it becomes an object.
+
+        A string that was a record is returned as b"", which saves a copy.
+        """
         pages = self.pages
         old = old_object = self.get_object(key)
         was_record = pages.seek(self._number, self._code, key)
         if was_record:
-            old = value_at(pages.page, pages.at)
+            is_string = kind_at(pages.page, pages.at) == STRING_KIND
+            old = b"" if is_string else value_at(pages.page, pages.at)
             deadline_ms = deadline_at(pages.page, pages.at) if deadline_ms == KEEP else deadline_ms
         elif deadline_ms == KEEP:
             deadline_ms = self.object_deadlines.get(self._number, key) or 0

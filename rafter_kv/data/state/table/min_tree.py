@@ -1,11 +1,9 @@
 """A tournament tree: the exact minimum of a sequence of deadlines, without an object for each."""
 
-from array import array
-from typing import Any, Final
+from librt.vecs import vec
+from mypy_extensions import i64
 
 from rafter_kv.data.state.table.records import NEVER
-
-_EMPTY: Final = array("q", [NEVER])
 
 
 class MinTree:
@@ -14,32 +12,29 @@ class MinTree:
     __slots__ = ("_nodes", "_width", "minimum")
 
     def __init__(self) -> None:
-        self.minimum = NEVER
+        self.minimum: i64 = NEVER
         # Node n has the children 2n and 2n + 1, and the leaves begin at `_width`.
-        self._width = 0
-        self._nodes: Any = _EMPTY
+        self._width: i64 = 0
+        self._nodes = vec[i64]()
 
-    def get(self, index: int) -> int:
+    def get(self, index: i64) -> i64:
         """Return the deadline at an index."""
         if index >= self._width:
             return NEVER
-        deadline_ms: int = self._nodes[self._width + index]
-        return deadline_ms
+        return self._nodes[self._width + index]
 
-    def set(self, index: int, deadline_ms: int) -> None:
+    def set(self, index: i64, deadline_ms: i64) -> None:
         """Set the deadline at an index."""
         if deadline_ms == self.get(index):
             return
         if index >= self._width:
-            self._resize(1 << index.bit_length())
+            self._resize(1 << int(index).bit_length())
         nodes, node = self._nodes, self._width + index
         nodes[node] = deadline_ms
         while node > 1:
-            sibling_ms: int = nodes[node ^ 1]
-            deadline_ms = min(deadline_ms, sibling_ms)
+            deadline_ms = min(deadline_ms, nodes[node ^ 1])
             node >>= 1
-            parent_ms: int = nodes[node]
-            if parent_ms == deadline_ms:
+            if nodes[node] == deadline_ms:
                 return
             nodes[node] = deadline_ms
         self.minimum = deadline_ms
@@ -60,8 +55,7 @@ class MinTree:
         pending = [1] if self.minimum < NEVER else []
         while pending and len(found) < count_max:
             node = pending.pop()
-            deadline_ms: int = self._nodes[node]
-            if deadline_ms != self.minimum:
+            if self._nodes[node] != self.minimum:
                 continue
             if node >= self._width:
                 found.append(node - self._width)
@@ -70,12 +64,13 @@ class MinTree:
                 pending.append(2 * node)
         return found
 
-    def _resize(self, width: int) -> None:
-        nodes = _EMPTY * (2 * width)
+    def _resize(self, width: i64) -> None:
+        nodes = vec[i64]([NEVER] * (2 * width))
         old, new = self._width, width
         while new:
             count = min(old, new)
-            nodes[new : new + count] = self._nodes[old : old + count]
+            for at in range(count):
+                nodes[new + at] = self._nodes[old + at]
             nodes[new] = nodes[new] if count else self.minimum
             old, new = old // 2, new // 2
         self._nodes, self._width = nodes, width

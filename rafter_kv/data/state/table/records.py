@@ -17,9 +17,10 @@ Snapshots and slot migrations contain pages from feature level 3 on, so the form
 Functions take a page and the offset of a record. A deadline of 0 stands for none.
 """
 
-from collections.abc import Callable
-from struct import Struct
 from typing import Final
+
+from librt.strings import BytesWriter, read_u16_le, read_u32_le, write_u16_le, write_u32_le
+from mypy_extensions import i64, u16, u32
 
 from rafter_kv.data.types.data_type import ESCAPE, EXPIRING_HASH, STRING_KIND
 from rafter_kv.data.types.registry import KINDS
@@ -35,8 +36,9 @@ NEVER: Final = 1 << 48
 
 _HEADER_BYTES: Final = 7
 _EXPIRING_HEADER_BYTES: Final = 13
-_header: Final[Callable[..., bytes]] = Struct("<HHHB").pack
-_expiring_header: Final[Callable[..., bytes]] = Struct("<HHHBIH").pack
+_SIZE_MASK: Final = 0xFFF
+_KIND_SHIFT: Final = 12
+_EXPIRES: Final = 0x8000
 
 
 def fits(key: bytes, kind: int, data: bytes, deadline_ms: int) -> bool:
@@ -51,75 +53,90 @@ def fits(key: bytes, kind: int, data: bytes, deadline_ms: int) -> bool:
 
 def encode(code: int, slot: int, key: bytes, kind: int, data: bytes, deadline_ms: int) -> bytes:
     """Return the record of a key that `fits`."""
-    word = kind << 12 | len(key) + len(data)
+    word = kind << _KIND_SHIFT | len(key) + len(data)
+    word += _EXPIRES + _EXPIRING_HEADER_BYTES if deadline_ms else _HEADER_BYTES
+    record = BytesWriter()
+    write_u16_le(record, u16(code))
+    write_u16_le(record, u16(word))
+    write_u16_le(record, u16(slot))
+    record.append(len(key))
     if deadline_ms:
-        word += 0x8000 + _EXPIRING_HEADER_BYTES
-        low, high = deadline_ms & 0xFFFFFFFF, deadline_ms >> 32
-        header = _expiring_header(code, word, slot, len(key), low, high)
-    else:
-        header = _header(code, word + _HEADER_BYTES, slot, len(key))
-    return b"%b%b%b" % (header, key, data)
+        write_u32_le(record, u32(deadline_ms & 0xFFFFFFFF))
+        write_u16_le(record, u16(deadline_ms >> 32))
+    record.write(key)
+    record.write(data)
+    return record.getvalue()
 
 
-def find(page: bytes, code: int, key: bytes) -> int:
+def find(page: bytes, code: i64, key: bytes) -> i64:
     """Return the offset of a key's record, or -1."""
-    at, end, high = 0, len(page), code >> 8  # the low bits have selected the page
-    while at < end:
-        if page[at + 1] == high and key_at(page, at) == key:
+    at: i64 = 0
+    while at < len(page):
+        if code_at(page, at) == code and key_at(page, at) == key:
             return at
-        at += page[at + 2] | (page[at + 3] & 15) << 8
+        at = end_of(page, at)
     return -1
 
 
-def end_of(page: bytes, at: int) -> int:
+def _word_at(page: bytes, at: i64) -> i64:
+    """Return the 16 bits with the size, the kind, and whether it expires."""
+    return i64(read_u16_le(page, at + 2))
+
+
+def end_of(page: bytes, at: i64) -> i64:
     """Return the offset of the next record."""
-    return at + (page[at + 2] | (page[at + 3] & 15) << 8)
+    return at + (_word_at(page, at) & _SIZE_MASK)
 
 
-def code_at(page: bytes, at: int) -> int:
+def code_at(page: bytes, at: i64) -> i64:
     """Return the hash code."""
-    return page[at] | page[at + 1] << 8
+    return i64(read_u16_le(page, at))
 
 
-def kind_at(page: bytes, at: int) -> int:
+def kind_at(page: bytes, at: i64) -> i64:
     """Return the code of the value's type, or ESCAPE."""
-    return page[at + 3] >> 4 & 7
+    return _word_at(page, at) >> _KIND_SHIFT & 7
 
 
-def slot_at(page: bytes, at: int) -> int:
+def slot_at(page: bytes, at: i64) -> i64:
     """Return the hash slot."""
-    return page[at + 4] | page[at + 5] << 8
+    return i64(read_u16_le(page, at + 4))
 
 
-def deadline_at(page: bytes, at: int) -> int:
+def deadline_at(page: bytes, at: i64) -> i64:
     """Return the deadline, or 0."""
-    if page[at + 3] < 0x80:
+    if _word_at(page, at) < _EXPIRES:
         return 0
-    low = page[at + 7] | page[at + 8] << 8 | page[at + 9] << 16
-    return low | page[at + 10] << 24 | page[at + 11] << 32 | page[at + 12] << 40
+    return i64(read_u32_le(page, at + 7)) | i64(read_u16_le(page, at + 11)) << 32
 
 
-def _key_offset(page: bytes, at: int) -> int:
-    return at + (_HEADER_BYTES if page[at + 3] < 0x80 else _EXPIRING_HEADER_BYTES)
+def _key_offset(page: bytes, at: i64) -> i64:
+    if _word_at(page, at) < _EXPIRES:
+        return at + _HEADER_BYTES
+    return at + _EXPIRING_HEADER_BYTES
 
 
-def key_at(page: bytes, at: int) -> bytes:
+def _data_offset(page: bytes, at: i64) -> i64:
+    return _key_offset(page, at) + page[at + 6]
+
+
+def key_at(page: bytes, at: i64) -> bytes:
     """Return the key."""
     begin = _key_offset(page, at)
     return page[begin : begin + page[at + 6]]
 
 
-def value_at(page: bytes, at: int) -> Value:
+def value_at(page: bytes, at: i64) -> Value:
     """Return a string or a new `PackedCollection`."""
-    data, kind = page[_key_offset(page, at) + page[at + 6] : end_of(page, at)], kind_at(page, at)
+    data, kind = page[_data_offset(page, at) : end_of(page, at)], kind_at(page, at)
     if kind == STRING_KIND:
         return data
     return PackedCollection(data[0], data[1:]) if kind == ESCAPE else PackedCollection(kind, data)
 
 
-def with_data(page: bytes, at: int, data: bytes) -> bytes | None:
+def with_data(page: bytes, at: i64, data: bytes) -> bytes | None:
     """Return the page with other data in a record; None unless that has the same length."""
-    begin, end = _key_offset(page, at) + page[at + 6], end_of(page, at)
+    begin, end = _data_offset(page, at), end_of(page, at)
     return b"%b%b%b" % (page[:begin], data, page[end:]) if end - begin == len(data) else None
 
 
@@ -137,7 +154,7 @@ def checked_end_of(page: bytes, at: int) -> int:
     """Like `end_of`, for a page from outside. Raises ValueError for a malformed record."""
     if (
         at + _HEADER_BYTES > len(page)
-        or not _key_offset(page, at) + page[at + 6] <= end_of(page, at) <= len(page)
+        or not _data_offset(page, at) <= end_of(page, at) <= len(page)
         or (kind_at(page, at) >= EXPIRING_HASH and not _escaped_kind(page, at))
         or slot_at(page, at) >= SLOT_COUNT
     ):
@@ -147,14 +164,15 @@ def checked_end_of(page: bytes, at: int) -> int:
 
 def _escaped_kind(page: bytes, at: int) -> int:
     """Return the code of a registered type that follows ESCAPE, or 0."""
-    begin = _key_offset(page, at) + page[at + 6]
+    begin = _data_offset(page, at)
     kind = page[begin] if kind_at(page, at) == ESCAPE and begin < end_of(page, at) else 0
     return kind if kind >= ESCAPE and kind in KINDS else 0
 
 
 def earliest_ms(page: bytes) -> int:
     """Return the earliest deadline in a page, or NEVER."""
-    at, earliest = 0, NEVER
+    at: i64 = 0
+    earliest: i64 = NEVER
     while at < len(page):
         deadline_ms = deadline_at(page, at)
         if 0 < deadline_ms < earliest:

@@ -9,6 +9,7 @@ work on the command itself, wherever that was done.
 from collections.abc import Callable
 from typing import Final
 
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from rafter_core.features import EXECUTION_TIMES_LEVEL
@@ -56,11 +57,12 @@ class CommandCount:
         self.rejected: i64 = 0
         self.failed: i64 = 0
         self.ticks: i64 = 0
-        self.times = [0] * BUCKETS
+        self.times = vec[i64]([0] * BUCKETS)
 
     def row(self) -> list[int]:
         """Return it as a row of `ROW_WORDS`."""
-        return [self.calls, self.microseconds, self.rejected, self.failed, self.ticks, *self.times]
+        counts: list[int] = [self.calls, self.microseconds, self.rejected, self.failed, self.ticks]
+        return counts + [int(count) for count in self.times]
 
 
 NEVER: Final = 1 << 62

@@ -49,7 +49,10 @@ class Model:
         deadline_ms = random.choice([*DEADLINES, *random.sample(range(1, 300), 6)])
         old, old_ms = self.expected.get(key, (None, 0))
         self.view.keep(key)
-        assert plain(self.table.put(key, value, deadline_ms, random.random() < 0.9)) == old
+        assert plain(self.table.get(key)) == old
+        is_string_record = isinstance(old, bytes) and self.table.get_object(key) is None
+        replaced = self.table.put(key, value, deadline_ms, random.random() < 0.9)
+        assert plain(replaced) == (b"" if is_string_record else old)
         self.expected[key] = plain(value), old_ms if deadline_ms == KEEP else deadline_ms
 
     def pop(self, key: bytes | None = None) -> None:
