@@ -19,6 +19,8 @@ CURSOR_BITS: Final = 53
 
 GROUPS_MAX: Final = 1 << (CURSOR_BITS - POSITION_BITS)
 _BRACE: Final = 123
+_CLOSING_BRACE: Final = 125
+_SCANNED_BYTES_MAX: Final = 64
 _crc: Final = crc_hqx
 _POSITION_MASK: Final = (1 << POSITION_BITS) - 1
 
@@ -42,9 +44,9 @@ def slot_of(key: bytes) -> int:
     (12182, True)
     """
     tag = key
-    if _BRACE in key:  # ten times as fast as a search for bytes
-        opening = key.find(b"{")
-        closing = key.find(b"}", opening + 1)
+    if _BRACE in key:
+        opening = _find(key, _BRACE, 0)
+        closing = _find(key, _CLOSING_BRACE, opening + 1)
         if closing > opening + 1:
             tag = key[opening + 1 : closing]
     checksum: int = _crc(tag, 0)
@@ -119,3 +121,12 @@ def decode_cursor(cursor: bytes, groups: int) -> tuple[int, int]:
     if ordinal >= groups:
         raise CursorError(f"group {ordinal} of {groups}")
     return ordinal, position
+
+
+def _find(key: bytes, byte: int, begin: int) -> int:
+    """Return `key.find(byte, begin)`. Calling that costs as much as a compiled scan of a key."""
+    end = min(len(key), begin + _SCANNED_BYTES_MAX)
+    for at in range(begin, end):
+        if key[at] == byte:
+            return at
+    return key.find(byte, end)

@@ -50,7 +50,12 @@ class ErrorTally:
 ERRORS: Final = ErrorTally()
 
 _MARKS: Final = (MAP, SET, PAIRS, NO_ARRAY, NUMBER, BY_KEY, EITHER)
-_LINES: Final = {"+OK": b"+OK\r\n", "+PONG": b"+PONG\r\n", "+QUEUED": b"+QUEUED\r\n"}
+_READY_COUNT: Final = 1024
+_INTEGERS: Final = [b":%d\r\n" % number for number in range(_READY_COUNT)]
+_BULK_HEADERS: Final = [b"$%d\r\n" % length for length in range(_READY_COUNT)]
+"""Formatting a number costs more than the rest of a short reply."""
+_OK_LINE: Final = b"+OK\r\n"
+_LINES: Final = {OK: _OK_LINE, "+PONG": b"+PONG\r\n", "+QUEUED": b"+QUEUED\r\n"}
 
 
 def encode(value: object, protocol: int) -> bytes:
@@ -78,7 +83,7 @@ def encode_into(
     end = len(results) if end < 0 else end
     if results and type(results[-1]) is str and results.count(OK) == len(results):
         # Nothing but writes: a common pipeline.
-        parts.append(_LINES[OK] * (end - first))
+        parts.append(_OK_LINE * (end - first))
         return end, budget_bytes
     null = b"$-1\r\n" if protocol == 2 else b"_\r\n"
     outcome: object = None
@@ -91,7 +96,7 @@ def encode_into(
             parts.append(_bulk(value))
             budget_bytes -= len(value)
         elif type(value) is int:
-            parts.append(b":%d\r\n" % value)
+            parts.append(_integer(value))
         elif value is None:
             parts.append(null)
         elif type(value) is RequestOutcome:  # a refusal must cost less than the command
@@ -174,7 +179,7 @@ class Encoder(LongResult):
         elif type(value) is str:
             parts.append(_LINES.get(value) or _line(value))
         elif type(value) is int:
-            parts.append(b":%d\r\n" % value)
+            parts.append(_integer(value))
         elif isinstance(value, list):
             self._list(parts, value)
         elif isinstance(value, bytes):
@@ -270,7 +275,8 @@ def held_bytes(replies: list[Any], element_bytes: int = 0) -> int:
         if isinstance(reply, bytes):
             total += len(reply)
         elif isinstance(reply, list) and reply:
-            sample = reply[:: len(reply) // _SAMPLE | 1]  # odd, to see both halves of pairs
+            step = len(reply) // _SAMPLE | 1  # odd, to see both halves of pairs
+            sample = reply if step == 1 else reply[::step]
             total += held_bytes(sample, element_bytes) * len(reply) // len(sample)
             total += element_bytes * len(reply)
         elif isinstance(reply, PagedArray):
@@ -282,7 +288,13 @@ def held_bytes(replies: list[Any], element_bytes: int = 0) -> int:
 
 def _bulk(value: bytes) -> bytes:
     """Return a bulk string. Compiled code formats it much faster if it knows the type."""
-    return b"$%d\r\n%b\r\n" % (len(value), value)
+    length = len(value)
+    header = _BULK_HEADERS[length] if length < _READY_COUNT else b"$%d\r\n" % length
+    return b"%b%b\r\n" % (header, value)
+
+
+def _integer(value: int) -> bytes:
+    return _INTEGERS[value] if 0 <= value < _READY_COUNT else b":%d\r\n" % value
 
 
 def error_text(data: bytes) -> str:

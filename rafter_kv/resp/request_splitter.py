@@ -69,12 +69,16 @@ def _number(data: bytes, at: i64, size: i64) -> tuple[i64, i64]:
     """Return the number that stands at `at` and where the next line begins; -1 if there is none."""
     begin: i64 = at
     number: i64 = 0
-    while at < size and _ZERO <= data[at] <= _NINE:
-        number = number * 10 + (data[at] - _ZERO)
+    byte: i64 = 0
+    while at < size:
+        byte = data[at]
+        if not _ZERO <= byte <= _NINE:
+            break
+        number = number * 10 + (byte - _ZERO)
         at += 1
     digits: i64 = at - begin
     if digits < 1 or digits > _DIGITS_MAX or (digits > 1 and data[begin] == _ZERO):
         return -1, at
-    if at + 2 > size or data[at] != _CR or data[at + 1] != _LF:
+    if at + 2 > size or byte != _CR or data[at + 1] != _LF:
         return -1, at
     return number, at + 2

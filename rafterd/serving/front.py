@@ -22,6 +22,7 @@ from rafter_kv.server.front_end.front_end import (
     ClientConnection,
     ClientLimits,
     ClientRegistry,
+    CommandSink,
 )
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
@@ -103,7 +104,7 @@ def watch_settings(config: Config) -> WatchSettings:
     )
 
 
-class ClientFront:
+class ClientFront(CommandSink):
     """Implements `rafter_kv.server.front_end.front_end.FrontEnd` for one shard."""
 
     def __init__(

@@ -52,7 +52,12 @@ from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.server.front_end.discovery.sentinel_view import SentinelNode, SentinelView
 from rafter_kv.server.front_end.discovery.topology import ClusterView, GroupView, NodeView
-from rafter_kv.server.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
+from rafter_kv.server.front_end.front_end import (
+    ClientConnection,
+    ClientLimits,
+    ClientRegistry,
+    CommandSink,
+)
 from rafter_kv.server.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.server.front_end.message_hub import CHANNEL, SHARD_CHANNEL, MessageHub, Subscriber
@@ -138,7 +143,7 @@ class FakeKeyWaits(KeyWaits):
         return False
 
 
-class FakeFrontEnd:
+class FakeFrontEnd(CommandSink):
     """Implements `rafter_kv.server.front_end.front_end.FrontEnd`."""
 
     def __init__(

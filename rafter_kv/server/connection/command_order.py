@@ -44,7 +44,7 @@ def has_outage(replies: list[Result]) -> bool:
 class CommandOrder:
     """The runs of one connection. Its flow control bounds them; `slots` are its unsent replies."""
 
-    def __init__(self, connection: ClientConnection, slots: deque[ReplySlot]) -> None:
+    def __init__(self, connection: ClientConnection, slots: list[ReplySlot]) -> None:
         self._connection = connection
         self._slots = slots
         self._recorded: list[Step] = []

@@ -50,8 +50,8 @@ from rafter_kv.server.connection.reply_queue import ReplyQueue, free_replies
 from rafter_kv.server.connection.request_reader import BYTES_BEFORE_LOGIN_MAX, RequestReader
 from rafter_kv.server.connection.routes import (
     ROUTES,
-    find_route_before_login,
-    find_route_while_subscribed,
+    ROUTES_BEFORE_LOGIN,
+    ROUTES_WHILE_SUBSCRIBED,
 )
 from rafter_kv.server.connection.shown_commands import show_commands
 from rafter_kv.server.dispatch.relayed_groups import OtherDatabase
@@ -433,11 +433,11 @@ class RespConnection(ClientConnection):
 
     def choose_commands(self) -> None:
         if self.state.must_log_in:
-            self._dispatcher.get_route = find_route_before_login
+            self._dispatcher.use_routes(ROUTES_BEFORE_LOGIN)
         elif self.protocol == 2 and self.is_subscribed:
-            self._dispatcher.get_route = find_route_while_subscribed
+            self._dispatcher.use_routes(ROUTES_WHILE_SUBSCRIBED)
         else:
-            self._dispatcher.get_route = ROUTES.get
+            self._dispatcher.use_routes(ROUTES)
 
     # Moving to another shard ------------------------------------------------------------------
 

@@ -13,10 +13,10 @@ waits for earlier slots: a `CommandOrder`, deferred messages, and one action. In
 
 from __future__ import annotations
 
-from collections import deque
+import time
 from collections.abc import Callable
 from functools import partial
-from time import monotonic
+from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
@@ -65,20 +65,23 @@ from rafter_kv.server.front_end.turns import Turns
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slots import slot_of
 
+_monotonic: Final = time.monotonic
+
 
 class CommandDispatcher:
     """Its methods take the connection, since a reference to that would be a cycle."""
 
     __slots__ = (
         "_flow",
+        "_last_route",
         "_messages",
         "_next_action",
         "_own_slot",
         "_replies",
+        "_routes",
         "_statistics",
         "_turns",
         "_window_hold",
-        "get_route",
         "held",
         "held_bytes",
         "order",
@@ -92,7 +95,8 @@ class CommandDispatcher:
         self._turns = turns
         self._replies = replies
         self._statistics = statistics
-        self.get_route: Callable[[bytes], Route | None] = ROUTES.get
+        self._routes = ROUTES
+        self._last_route: Route | None = None
         self.held: list[list[bytes]] = []
         """The commands that wait while the connection is held."""
         self.held_bytes = 0
@@ -107,6 +111,10 @@ class CommandDispatcher:
     def has_waiting(self) -> bool:
         """Whether commands that have their slots wait for earlier ones."""
         return self._messages is not None or (self.order is not None and not self.order.is_idle)
+
+    def use_routes(self, routes: dict[bytes, Route]) -> None:
+        """Look up the next commands in another table, since other ones are allowed now."""
+        self._routes, self._last_route = routes, None
 
     def close(self) -> None:
         """Forget what waits, which refers to the connection."""
@@ -138,7 +146,7 @@ class CommandDispatcher:
     ) -> None:
         """Execute commands until the connection is held or closes."""
         replies, state = self._replies, connection.state
-        connection.last_seconds = monotonic()
+        connection.last_seconds = _monotonic()
         connection.last_name = commands[-1][0]
         if connection.answers_for_shard:
             note_keys(connection, commands)
@@ -266,12 +274,12 @@ class CommandDispatcher:
     ) -> tuple[int, int]:
         """Dispatch the commands that fit a slot; return how many, and how many are answered."""
         groups, commands, replies = connection.groups, slot.requests, self._replies
-        submit, group_by_slot = groups.submit, groups.group_by_slot
-        get_route, sampler = self.get_route, self._statistics.command_sampler
+        sink, sampler = connection.sink, self._statistics.command_sampler
+        group_by_slot = () if only_group else groups.group_by_slot
         position, answered = -1, 0
         for command in commands:
             position += 1
-            route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
+            route = self._route_of(command[0])
             weight = 0 if route is None else route.weight_of(command)
             if not replies.enter_window(slot, position, weight):
                 return position, answered
@@ -292,7 +300,7 @@ class CommandDispatcher:
                     order.add(command, slot_of(command[key_position]), slot, position)
                 else:
                     group = only_group or group_by_slot[slot_of(command[key_position])]
-                    submit(group, command, route.is_write, slot, position)
+                    sink.submit(group, command, route.is_write, slot, position)
                 continue
             ahead = position - answered if order is None else 0
             if position and (
@@ -310,14 +318,20 @@ class CommandDispatcher:
                 answered += _scatter(connection, spec, command, slot, position, order)
             else:
                 answered += self._answer(connection, route, command, slot, position, order)
-                get_route = self.get_route  # AUTH, HELLO and RESET choose another
-                groups, submit = connection.groups, connection.groups.submit  # as does SELECT
+                groups, sink = connection.groups, connection.sink  # SELECT chooses others
                 slot.is_last = not connection.state.is_open  # QUIT
             if is_alone or slot.is_last or connection.state.is_held:
                 break
             if connection.queued is not None:
                 queue_commands(connection, commands, position + 1)
         return position + 1, answered
+
+    def _route_of(self, name: bytes) -> Route | None:
+        """Find a route. Clients mostly repeat a name, and comparing is quicker than hashing."""
+        route = self._last_route
+        if route is None or route.name != name:
+            route = self._last_route = find_route(name, self._routes)
+        return route
 
     def _refuse(
         self, connection: ClientConnection, route: Route | None, slot: ReplySlot, position: int
@@ -408,7 +422,7 @@ def _end_http(connection: ClientConnection, slot: ReplySlot) -> None:
     connection.front_end.report(connection, reason)
 
 
-def follows_others(slots: deque[ReplySlot]) -> bool:
+def follows_others(slots: list[ReplySlot]) -> bool:
     """Return whether commands other than messages may be unanswered, if none is deferred."""
     name = slots[-1].command
     return name is None or (len(slots) > 1 and slots[-2].command != name)
@@ -423,7 +437,7 @@ class DeferredMessages:
     `slots` are the connection's unsent replies.
     """
 
-    def __init__(self, connection: ClientConnection, slots: deque[ReplySlot]) -> None:
+    def __init__(self, connection: ClientConnection, slots: list[ReplySlot]) -> None:
         self._connection = connection
         self._slots = slots
         self._positions: dict[ReplySlot, list[int]] = {}

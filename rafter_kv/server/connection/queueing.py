@@ -11,7 +11,7 @@ from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.refusals import refuse_forbidden
-from rafter_kv.server.connection.routes import ROUTES, find_route
+from rafter_kv.server.connection.routes import find_route
 from rafter_kv.server.front_end.level_errors import level_refusal
 
 if TYPE_CHECKING:
@@ -38,10 +38,9 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
     refuse_forbidden(connection, commands, first)
     front_end = connection.front_end
     knows_all = front_end.feature_level >= FEATURE_LEVEL
-    get_route = ROUTES.get
     for position in range(first, len(commands)):
         command = commands[position]
-        route = get_route(command[0]) or find_route(command[0])
+        route = find_route(command[0])
         if route is None:
             queued.refuse()
             continue

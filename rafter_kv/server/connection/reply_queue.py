@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
-from time import monotonic
+import time
 from typing import Final
 
 from rafter_core.slices import Slices
@@ -26,6 +25,8 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     ReplySlot,
     SilentSlot,
 )
+
+_monotonic: Final = time.monotonic
 
 COMMAND_BYTES: Final = 256
 """The memory of a parsed command and its place in a slot, besides its bytes."""
@@ -54,7 +55,7 @@ class ReplyQueue:
         self._statistics = front_end.clients.statistics
         self._memory, self._slices = front_end.clients.memory, front_end.slices
         self._push_bytes_max = front_end.limits.subscriber_bytes_max
-        self.slots: deque[ReplySlot] = deque()
+        self.slots: list[ReplySlot] = []
         self.pushes: PushQueue | None = None
         self.commands = 0
         """Those whose replies are not encoded yet."""
@@ -161,7 +162,7 @@ class ReplyQueue:
         parts: list[bytes] = []
         if pushes is not None and not (slots and slots[0].is_half_sent()):
             pushes.take(parts)
-        now_seconds = monotonic()
+        now_seconds = _monotonic()
         budget_bytes = CHUNK_BYTES
         while budget_bytes > 0 and len(slots) > 0:
             slot = slots[0]
@@ -184,7 +185,7 @@ class ReplyQueue:
                 slot.held_bytes -= sent_bytes
                 self.reply_bytes -= sent_bytes
                 break
-            slots.popleft()
+            slots.pop(0)
             self.reply_bytes -= slot.held_bytes
             if pushes is not None:
                 pushes.slot_sent(slot, parts)

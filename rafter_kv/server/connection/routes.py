@@ -48,17 +48,6 @@ class Route:
         return self._least <= len(command) <= self._most
 
 
-def find_route(name: bytes) -> Route | None:
-    """Return the route of a name in any case; `ROUTES` holds the usual ones."""
-    return ROUTES.get(name.upper())
-
-
-def valid_route(command: list[bytes]) -> Route | None:
-    """Return the route of a command that exists and has a right number of arguments."""
-    route = ROUTES.get(command[0]) or find_route(command[0])
-    return route if route is not None and route.accepts(command) else None
-
-
 def _weight(spec: CommandSpec) -> int:
     if not spec.is_write:
         return 0 if Trait.INDEPENDENT in spec.traits else HEAVY
@@ -74,6 +63,17 @@ ROUTES: Final[dict[bytes, Route]] = {
     for route in [Route(spec) for spec in COMMANDS.values()]
     for name in (route.name, route.name.lower(), route.name.capitalize())
 }
+
+
+def find_route(name: bytes, routes: dict[bytes, Route] = ROUTES) -> Route | None:
+    """Return the route of a name in any case, from one of the tables of this module."""
+    return routes.get(name) or routes.get(name.upper())
+
+
+def valid_route(command: list[bytes]) -> Route | None:
+    """Return the route of a command that exists and has a right number of arguments."""
+    route = find_route(command[0])
+    return route if route is not None and route.accepts(command) else None
 
 
 def _restricted(allowed: Container[bytes], refuse: Handler) -> dict[bytes, Route]:
@@ -92,17 +92,9 @@ def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return "-NOAUTH Authentication required."
 
 
-_ROUTES_BEFORE_LOGIN: Final = _restricted(
+ROUTES_BEFORE_LOGIN: Final = _restricted(
     {name for name, spec in COMMANDS.items() if "no_auth" in spec.flags}, _refuse
 )
-
-
-def find_route_before_login(name: bytes) -> Route | None:
-    """Return the route of a name in any case for a client that has yet to log in.
-
-    Every command has a route here, so that `find_route` is not asked for it.
-    """
-    return _ROUTES_BEFORE_LOGIN.get(name.upper())
 
 
 # -- while a client of version 2 has subscriptions: it could not tell a reply from a message
@@ -120,12 +112,7 @@ def _refuse_subscribed(_connection: ClientConnection, command: list[bytes]) -> R
     )
 
 
-_ROUTES_WHILE_SUBSCRIBED: Final = _restricted(_COMMANDS_WHILE_SUBSCRIBED, _refuse_subscribed)
-
-
-def find_route_while_subscribed(name: bytes) -> Route | None:
-    """Return the route of a name, in any case, for a subscribed RESP2 client."""
-    return _ROUTES_WHILE_SUBSCRIBED.get(name.upper())
+ROUTES_WHILE_SUBSCRIBED: Final = _restricted(_COMMANDS_WHILE_SUBSCRIBED, _refuse_subscribed)
 
 
 def counted_name(route: Route, command: list[bytes]) -> bytes:

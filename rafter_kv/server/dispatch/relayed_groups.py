@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.data.state.databases import DATABASE_PREFIXES
+from rafter_kv.server.front_end.front_end import CommandSink
 
 if TYPE_CHECKING:
     from rafter_core.slices import Slices
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from rafter_kv.slot_table import SlotTable
 
 
-class RelayedGroups:
+class RelayedGroups(CommandSink):
     """Delegates all of `Groups` except the methods that submit commands."""
 
     def __init__(self, groups: Groups, database: int) -> None:

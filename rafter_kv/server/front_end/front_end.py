@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from mypy_extensions import mypyc_attr
 
@@ -84,6 +84,17 @@ class ClientLimits(NamedTuple):
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
+class CommandSink:
+    """The base of a connection's `Groups`. Compiled code would call the protocol by name."""
+
+    def submit(
+        self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
+    ) -> None:
+        """See `Groups`."""
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
 class ClientConnection(MemoryHolder):
     """A client connection, as seen by commands and the front end.
 
@@ -155,6 +166,11 @@ class ClientConnection(MemoryHolder):
         if self.answers_for_shard:
             table = self.front_end.table
             self.listed_slots = slots_of_groups(table, own_groups(self.front_end.cluster_view()))
+
+    @property
+    def sink(self) -> CommandSink:
+        """`groups`, for the commands of one key."""
+        return cast("CommandSink", self.groups)
 
     @property
     def retained_bytes(self) -> int:

@@ -14,7 +14,7 @@ from redis.retry import Retry
 
 from rafter_kv.password import Password
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.connection.routes import find_route_before_login
+from rafter_kv.server.connection.routes import ROUTES_BEFORE_LOGIN, find_route
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.support.raw_client import RawClient, request
 from tests.support.redis_server import running_redis_cluster
@@ -52,7 +52,7 @@ def test_before_the_password_only_four_commands_do_anything(
 
 
 def test_every_command_has_a_route_for_unauthenticated_clients() -> None:
-    assert all(find_route_before_login(name.lower()) for name in COMMANDS)
+    assert all(find_route(name.lower(), ROUTES_BEFORE_LOGIN) for name in COMMANDS)
 
 
 # In one conversation each; "wrong" is the only wrong password, and the last thing that is sent.
