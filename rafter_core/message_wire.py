@@ -45,6 +45,7 @@ from rafter_core.serializer import (
     snapshot_from_wire,
     snapshot_to_wire,
 )
+from rafter_core.slices import as_list
 
 _PARTS: Final = 5
 _HEADER: Final = struct.Struct("<BB7q")
@@ -76,12 +77,13 @@ def messages_to_wire(messages: Sequence[tuple[int, Message]]) -> list[object]:
     to one other, for a kind that never travels, and for what could not be decoded. `vote` and
     `responses` are left out: no kind that travels has them.
     """
-    first = messages[0][1]
+    pairs = as_list(messages)
+    first = pairs[0][1]
     to, sender = first.to, first.sender
     headers: list[bytes] = []
     extras: list[object] = []
     entries: list[Entry] = []
-    for group, message in messages:
+    for group, message in pairs:
         if message.to != to or message.sender != sender:
             raise InvariantError(f"{message} of group {group} cannot go from {sender} to {to}")
         kind = message.kind

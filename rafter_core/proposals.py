@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NoReturn
 
 from rafter_core.entries import NO_NODE, Entry, EntryKind
@@ -15,7 +14,7 @@ from rafter_core.roles import FOLLOWER, LEADER
 from rafter_core.sending import broadcast_append
 
 
-def propose(raft: Raft, items: Sequence[tuple[EntryKind, bytes]]) -> int:
+def propose(raft: Raft, items: list[tuple[EntryKind, bytes]]) -> int:
     """Append and send proposals, all or none; return the index of the last one.
 
     A follower forwards them and returns 0: whether they succeeded shows when entries are applied.
@@ -86,7 +85,7 @@ def refuse_proposal(raft: Raft, message: Message) -> NoReturn:
     )
 
 
-def _propose_as_leader(raft: Raft, items: Sequence[tuple[EntryKind, bytes]]) -> int:
+def _propose_as_leader(raft: Raft, items: list[tuple[EntryKind, bytes]]) -> int:
     if raft.node_id not in raft.tracker.progress:
         raise ProposalDropped(f"node {raft.node_id} was removed from the group")
     if raft.transferee:

@@ -298,7 +298,7 @@ class RawNode:
         """Change `Config.priority`, from the next vote on."""
         self._raft.priority = priority
 
-    def _propose(self, items: Sequence[tuple[EntryKind, bytes]]) -> int:
+    def _propose(self, items: list[tuple[EntryKind, bytes]]) -> int:
         raft = self._awake()
         index = propose(raft, items)
         self._guard.check(raft)

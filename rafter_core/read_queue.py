@@ -6,20 +6,24 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, NamedTuple
+from typing import Final, final
 
 from rafter_core.progress import Progress
 
 _NO_LEASE: Final = -1
 
 
-class PendingRead(NamedTuple):
+@final
+class PendingRead:
     """A read that waits for a quorum. `requester` is the node that asked for it."""
 
-    counter: int
-    read_index: int
-    context: bytes
-    requester: int
+    __slots__ = ("context", "counter", "read_index", "requester")
+
+    def __init__(self, counter: int, read_index: int, context: bytes, requester: int) -> None:
+        self.counter = counter
+        self.read_index = read_index
+        self.context = context
+        self.requester = requester
 
 
 class ReadQueue:

@@ -175,8 +175,7 @@ def _start_read(raft: Raft, context: bytes, requester: int) -> None:
 def _enqueue(raft: Raft, context: bytes, requester: int) -> None:
     _advance_counter(raft)
     queue = raft.reads
-    fields = queue.counter, raft.log.committed, context, requester
-    queue.pending.append(new_tuple(PendingRead, fields))
+    queue.pending.append(PendingRead(queue.counter, raft.log.committed, context, requester))
 
 
 def _advance_counter(raft: Raft) -> None:
@@ -200,8 +199,8 @@ def _answer_confirmed(raft: Raft) -> None:
     queue.confirm_lease_to(counter)
     pending = queue.pending
     while pending and pending[0].counter <= counter:
-        _, read_index, context, requester = pending.popleft()
-        _answer(raft, read_index, context, requester)
+        read = pending.popleft()
+        _answer(raft, read.read_index, read.context, read.requester)
 
 
 def _answer(raft: Raft, read_index: int, context: bytes, requester: int) -> None:

@@ -8,7 +8,6 @@ batch keep their indexes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from rafter_core.changer import change_membership
@@ -27,7 +26,7 @@ _NO_OP: Final = (EntryKind.NORMAL, b"")
 
 
 def admit_changes(
-    raft: Raft, items: Sequence[tuple[EntryKind, bytes]]
+    raft: Raft, items: list[tuple[EntryKind, bytes]]
 ) -> tuple[list[tuple[EntryKind, bytes]], int]:
     """Return the proposals, with an empty entry in place of each change that is refused.
 

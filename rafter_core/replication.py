@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from rafter_core.entries import Entry, EntryKind, new_tuple
 from rafter_core.errors import StepError
 from rafter_core.messages import APPEND_RESPONSE, Message
@@ -21,20 +19,17 @@ from rafter_core.sending import broadcast_append, send_append
 from rafter_core.transfer import continue_transfer
 
 
-def append_entries(raft: Raft, items: Sequence[tuple[EntryKind, bytes]]) -> int:
+def append_entries(raft: Raft, items: list[tuple[EntryKind, bytes]]) -> int:
     """Append entries of the present term; return the last index.
 
     Once they are durable, an acknowledgement to itself makes them count for this node.
     """
-    term = raft.term
-    first_index = raft.log.last_index + 1
-    raft.log.append(
-        [
-            new_tuple(Entry, (term, index, kind, payload))
-            for index, (kind, payload) in enumerate(items, first_index)
-        ]
-    )
-    last_index = first_index + len(items) - 1
+    entries: list[Entry] = []
+    last_index = raft.log.last_index
+    for kind, payload in items:
+        last_index += 1
+        entries.append(new_tuple(Entry, (raft.term, last_index, kind, payload)))
+    raft.log.append(entries)
     raft.send_after_sync(APPEND_RESPONSE, raft.node_id, index=last_index)
     return last_index
 

@@ -23,6 +23,7 @@ import msgpack
 from rafter_core.entries import NUMBER_MAX, Entry, EntryKind, new_tuple
 from rafter_core.errors import DecodeError, InvariantError
 from rafter_core.membership import MEMBERS_MAX, Membership
+from rafter_core.slices import as_list
 from rafter_core.snapshot import Snapshot
 
 MEMBERSHIP_FORMAT: Final = 1
@@ -47,8 +48,8 @@ def entry_items(entries: Sequence[Entry]) -> list[object]:
     if len(entries) >= _COLUMNS_MIN:
         return _columns(entries)
     items: list[object] = []
-    for term, _, kind, payload in entries:
-        items += (term, +kind, payload)  # +: a plain int of an enumeration
+    for term, _, kind, payload in as_list(entries):
+        items += [term, +kind, payload]  # +: a plain int of an enumeration
     return items
 
 

@@ -10,8 +10,10 @@ simulations are deterministic.
 import gc
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
+Item = TypeVar("Item")
+Command = TypeVar("Command", bound=Sequence[bytes])
 Work: TypeAlias = Generator[int, None, None]
 
 STEPS_PER_TURN: Final = 1024
@@ -165,7 +167,12 @@ def look_through_new_objects() -> None:
         gc.collect(1)
 
 
-def slice_end(commands: Sequence[Sequence[bytes]], begin: int) -> tuple[int, int]:
+def as_list(items: Sequence[Item]) -> list[Item]:
+    """Return a list itself, and a copy of any other sequence. Compiled code reads lists faster."""
+    return items if isinstance(items, list) else [*items]
+
+
+def slice_end(commands: list[Command], begin: int) -> tuple[int, int]:
     """Return the end of the slice of commands that starts at `begin`, and the steps it takes."""
     steps = 0
     for end in range(begin, len(commands)):

@@ -19,8 +19,9 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from rafter_storage.errors import StorageError
-from rafter_storage.file_system import Buffer, FileSystem, write_exactly
+from rafter_storage.file_system import Buffer, FileSystem, total_bytes, write_exactly
 
+_PAGE_BYTES: Final[int] = mmap.PAGESIZE
 FRAGMENT_BYTES: Final = 128 << 10
 
 JOINED_BYTES_MAX: Final = 8 << 10
@@ -84,7 +85,7 @@ class FragmentedBuffer:
     """
 
     def __init__(self, alignment: int = 1, pool: FragmentPool | None = None) -> None:
-        if alignment < 1 or mmap.PAGESIZE % alignment:
+        if alignment < 1 or _PAGE_BYTES % alignment:
             raise ValueError(f"alignment {alignment} does not divide a page of {mmap.PAGESIZE}")
         self.alignment = alignment
         self._pool = None
@@ -101,7 +102,7 @@ class FragmentedBuffer:
 
     def __len__(self) -> int:
         self._check()
-        return self._parts_bytes + sum(map(len, self._pending))
+        return self._parts_bytes + total_bytes(self._pending)
 
     def append(self, data: Buffer) -> None:
         """Add a chunk at the end, by reference if it is large and the alignment is 1."""
@@ -156,9 +157,9 @@ class FragmentedBuffer:
             self._parts += joined
         else:
             self._copy(joined, self._pool)
-        self._parts_bytes += sum(map(len, joined))
-        self._pending = []
-        self._large = []
+        self._parts_bytes += total_bytes(joined)
+        self._pending.clear()
+        self._large.clear()
 
     def _settle_whole(self) -> None:
         self.settle()
@@ -194,5 +195,5 @@ def _joined(chunks: list[Buffer], large: list[int]) -> list[Buffer]:
     for position in large:
         found += (b"".join(chunks[first_small:position]), chunks[position])
         first_small = position + 1
-    found.append(b"".join(chunks[first_small:]))
-    return [chunk for chunk in found if chunk]
+    found.append(b"".join(chunks[first_small:] if first_small else chunks))
+    return found if all(len(chunk) for chunk in found) else [chunk for chunk in found if chunk]

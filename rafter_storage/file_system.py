@@ -254,6 +254,11 @@ def replace_file(files: FileSystem, path: Path, temporary: Path, data: bytes) ->
     files.sync_directory(path.parent)
 
 
+def total_bytes(buffers: list[Buffer]) -> int:
+    """Return the sum of the lengths of some buffers."""
+    return sum(len(buffer) for buffer in buffers)
+
+
 def write_exactly(
     files: FileSystem,
     descriptor: int,
@@ -267,13 +272,17 @@ def write_exactly(
     Normally this is one system call. The bytes are durable after a sync, or on return if
     `is_synced`: then each call is `write_synced`.
     """
-    call = files.write_synced if is_synced else files.pwritev
     pending = list(buffers)
     while pending:
         chunk = pending[:_BUFFERS_MAX]
-        expected = len(chunk[0]) if len(chunk) == 1 else sum(map(len, chunk))
-        written = call(descriptor, chunk, offset)
+        expected = total_bytes(chunk)
+        if is_synced:
+            written = files.write_synced(descriptor, chunk, offset)
+        else:
+            written = files.pwritev(descriptor, chunk, offset)
         if written == expected:
+            if len(chunk) == len(pending):
+                return
             del pending[:_BUFFERS_MAX]
         elif written > 0:
             _drop_written(pending, written)

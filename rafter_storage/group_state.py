@@ -6,7 +6,7 @@ is complete. The checks are always on: a log that breaks a rule must never reach
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -15,6 +15,7 @@ import msgspec
 from rafter_core.entries import Entry, HardState
 from rafter_core.long_bytes import LONG_BYTES_MIN, pack_array
 from rafter_core.membership import Membership
+from rafter_core.slices import as_list
 from rafter_core.snapshot import Snapshot
 from rafter_storage.errors import InvalidWrite
 from rafter_storage.group_metadata import GroupMetadata, pack_metadata
@@ -138,7 +139,7 @@ class GroupLogState:
         if write.snapshot is not None:
             hard_state = hard_state._replace(commit=max(hard_state.commit, write.snapshot.index))
             drafts.append(self._begin_reset(write.snapshot, hard_state))
-        entries = write.entries
+        entries = as_list(write.entries)
         if entries:
             self._check_entries(entries)
             self.begun_last_index = entries[-1].index
@@ -238,7 +239,7 @@ class GroupLogState:
         if self.is_leaving:
             raise InvalidWrite(f"group {self.group} has been removed from this log")
 
-    def _check_entries(self, entries: Sequence[Entry]) -> None:
+    def _check_entries(self, entries: list[Entry]) -> None:
         """Refuse entries that leave a gap, are out of order, or replace committed ones."""
         first_index, last_index = entries[0].index, entries[-1].index
         commit = self.begun_hard_state.commit
@@ -388,27 +389,28 @@ class RecordDraft:
 
 def _body_of(entries: Sequence[Entry]) -> Body:
     """Return the body of a record with these entries."""
-    for entry in entries:
+    for entry in as_list(entries):
         if len(entry.payload) >= LONG_BYTES_MIN:
             return pack_array(entries, _pack)
     return _pack(entries)
 
 
-def _runs(group: int, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
+def _runs(group: int, entries: list[Entry]) -> list[list[Entry]]:
     """Cut entries where the term changes: a record holds entries of one term.
 
     Raises `InvalidWrite` where the term falls. If the first and the last entry have the same term,
     the entries between are not checked: that would slow down every write.
     """
     if entries[0].term == entries[-1].term:
-        yield entries
-        return
+        return [entries]
+    runs: list[list[Entry]] = []
     before = 0
     for term, run in groupby(entries, key=lambda entry: entry.term):
         if term <= before:
             raise InvalidWrite(f"group {group}: an entry of term {term} after one of term {before}")
         before = term
-        yield list(run)
+        runs.append(list(run))
+    return runs
 
 
 def _check_vote(group: int, before: HardState, after: HardState) -> None:

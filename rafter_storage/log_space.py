@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from rafter_storage.group_state import GroupLogState
 from rafter_storage.segment import SegmentHeader
@@ -64,11 +64,11 @@ class LogSpace:
             yield header
         self.first_sequence = max(self.first_sequence, first_sequence)
 
-    def oldest_needed(self, states: Iterable[GroupLogState], last_sequence: int) -> int:
+    def oldest_needed(self, states: dict[int, GroupLogState], last_sequence: int) -> int:
         """Return the oldest segment that any group needs, at most the last segment."""
         if self._oldest_sequence is None:
             oldest = last_sequence
-            for state in states:
+            for state in states.values():
                 if state.record_sequence:
                     oldest = min(oldest, state.oldest_sequence)
             self._oldest_sequence = oldest

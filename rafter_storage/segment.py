@@ -85,8 +85,8 @@ def spare_number_of(name: str) -> int | None:
 
 
 def draw_seed() -> int:
-    """Return a random seed: never 0, and small enough that seed + offset fits 64 bits."""
-    return secrets.randbits(63) or 1
+    """Return a random seed: never 0, and small enough to need no object in compiled code."""
+    return secrets.randbits(62) or 1
 
 
 def encode_header(header: SegmentHeader) -> bytes:

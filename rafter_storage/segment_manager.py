@@ -16,6 +16,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.membership import Membership
+from rafter_core.slices import as_list
 from rafter_storage.chores import STEP_BYTES, Chore
 from rafter_storage.cleaner import Cleaner
 from rafter_storage.errors import CorruptionError, Damage, DiskFull, StorageError
@@ -346,9 +347,9 @@ class SegmentManager:
             # Copies are read from their new place as soon as the job is complete, so they must be
             # durable: on a full disk, what was only written may have to be written again.
             must_sync = is_probe or bool(founded or drafts)
-            for founding in founded:
+            for founding in as_list(founded):
                 drafts.append(self._state(founding.group).begin_founding(founding))
-            for write in writes:
+            for write in as_list(writes):
                 state = self._groups.get(write.group) or self._state(write.group)
                 before = state.begun_hard_state
                 drafts += state.begin_write(write)
@@ -360,7 +361,7 @@ class SegmentManager:
                     or after.vote != before.vote
                 ):
                     must_sync = True
-            for change in changes:
+            for change in as_list(changes):
                 draft = self._state(change.group).begin_change(change)
                 if draft is not None:
                     drafts.append(draft)
@@ -486,7 +487,7 @@ class SegmentManager:
         if self.damaged:
             # The live records of a damaged group are unknown.
             return self._space.first_sequence
-        return self._space.oldest_needed(self._groups.values(), self._index.sequence)
+        return self._space.oldest_needed(self._groups, self._index.sequence)
 
     def _must_clean(self) -> bool:
         """Whether the oldest segment must go, for space or a purge, and copying can free it."""

@@ -10,6 +10,7 @@ import errno
 import os
 import time
 from pathlib import Path
+from typing import Final
 
 from rafter_storage.buffer import FragmentedBuffer
 from rafter_storage.errors import DiskFull, Poisoned, StorageError
@@ -23,6 +24,7 @@ DIRECT_FLAGS = O_DIRECT | os.O_DSYNC
 UNSYNCED_BYTES_MAX = 1 << 20
 """How much may be written without a sync: this much is kept in memory."""
 
+_perf_counter: Final = time.perf_counter
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -113,9 +115,9 @@ class SegmentWriter:
         self.check()
         # A call that writes and syncs makes its own bytes durable, and no others.
         if not (self.is_direct or self._has_unsynced or self._takes_synced_writes is False):
-            started = time.perf_counter()
+            started = _perf_counter()
             if self._write_at_once(buffer, offset):
-                return time.perf_counter() - started
+                return _perf_counter() - started
         self._write(buffer, offset)
         return self.sync()
 
@@ -143,7 +145,7 @@ class SegmentWriter:
         self.check()
         if self.is_direct:
             return 0.0
-        started = time.perf_counter()
+        started = _perf_counter()
         try:
             if self._must_rewrite:
                 for offset, buffers in self._unsynced:
@@ -155,7 +157,7 @@ class SegmentWriter:
         if self._unsynced:
             self._unsynced.clear()
             self._unsynced_bytes = 0
-        return time.perf_counter() - started
+        return _perf_counter() - started
 
     def roll(self, number: int, header: SegmentHeader, spare: Path | None) -> float:
         """Sync the current segment and switch to a new one, for job `number`.

@@ -134,6 +134,11 @@ class Batch:
         self.write_positions = write_positions
         self.blob: bytes | LongBytes = pack_commands(self.writes()) if blob is None else blob
 
+    @property
+    def is_read(self) -> bool:
+        """Whether it has no writes."""
+        return self.write_positions is not None and not self.write_positions
+
     def writes(self) -> Sequence[Sequence[bytes]]:
         """Return the writes in their order."""
         if self.write_positions is None:
@@ -265,14 +270,14 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     return list(commands)
 
 
-def pack_payload(timestamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
+def pack_payload(timestamp_ms: int, batches: list[Batch], encode: Encode = _encode) -> bytes:
     """Encode the payload of one entry, at the leader."""
     items: list[int | bytes | LongBytes] = []
     has_long = False
     for batch in batches:
         blob = batch.blob
         has_long = has_long or isinstance(blob, LongBytes)
-        items += (batch.session, batch.sequence, batch.acknowledged_below, blob)
+        items += [batch.session, batch.sequence, batch.acknowledged_below, blob]
     if has_long:
         return pack_array([timestamp_ms, items], encode).whole()
     return encode([timestamp_ms, items])

@@ -100,7 +100,7 @@ class Session:
 
     def record(self, sequence: int, results: list[Any]) -> None:
         """Keep the results of the next batch. The list is shared and must not change."""
-        self._keep(sequence, results, _size(results), NOT_KEPT in results)
+        self._keep(sequence, results, _size(results), any(_is_cut(each) for each in results))
 
     def record_unmeasured(self, sequence: int, results: list[Any]) -> None:
         """Like `record`, for results that are filled in later, or that differ between replicas.
@@ -113,13 +113,13 @@ class Session:
     def record_incrementally(self, sequence: int, results: list[Any]) -> Work:
         """Like `record`, in slices, for results with very many values."""
         size_bytes, slice_bytes, is_cut = 0, 0, False
-        for count, result in enumerate(results, 1):
+        for at, result in enumerate(results):
             if type(result) is list:
                 slice_bytes += kept_bytes(result)
             else:
                 size_bytes += item_bytes(result) - ITEM_BYTES
-                is_cut = is_cut or result == NOT_KEPT
-            if slice_bytes > _SLICE_BYTES or count % _SLICE_RESULTS == 0:
+                is_cut = is_cut or _is_cut(result)
+            if slice_bytes > _SLICE_BYTES or (at + 1) % _SLICE_RESULTS == 0:
                 size_bytes, slice_bytes = size_bytes + slice_bytes, 0
                 yield STEPS_PER_SLICE
         self._keep(sequence, results, size_bytes + slice_bytes, is_cut)
@@ -148,7 +148,7 @@ class Session:
         dropped: list[Any] = []
         for sequence in range(self.acknowledged_below, below):
             results = self.results.pop(sequence)
-            if sequence in self._long_bytes:
+            if self._long_bytes and sequence in self._long_bytes:
                 self.result_bytes -= self._long_bytes.pop(sequence)
                 dropped += [
                     result for result in results if isinstance(result, (list, StreamedResult))
@@ -162,7 +162,7 @@ class Session:
 class Sessions:
     """All sessions of one group, the least recently used first."""
 
-    __slots__ = ("_forgotten", "_sessions", "lazy_free")
+    __slots__ = ("_forgotten", "_newest", "_oldest_ms", "_sessions", "lazy_free")
 
     def __init__(self) -> None:
         self.lazy_free: Callable[[list[Any]], None] = _free
@@ -170,6 +170,9 @@ class Sessions:
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         # Nothing that is applied depends on it.
         self._forgotten: OrderedDict[int, None] = OrderedDict()
+        # They save each entry a look at both ends of the order.
+        self._newest: Session | None = None
+        self._oldest_ms = 0  # no session was last used before this
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -189,7 +192,9 @@ class Sessions:
         if session is None:
             return self._admit_unknown(identity, sequence, acknowledged_below, now_ms)
         session.last_timestamp_ms = now_ms
-        self._sessions.move_to_end(identity)
+        if session is not self._newest:
+            self._sessions.move_to_end(identity)
+            self._newest = session
         self._acknowledge(session, acknowledged_below)
         if sequence > session.last_sequence + 1:
             return BatchStatus.GAP, None
@@ -228,12 +233,15 @@ class Sessions:
 
     def evict(self, now_ms: int) -> int:
         """Forget sessions idle for too long, a bounded number at a time; return how many."""
+        if self._oldest_ms + IDLE_MILLISECONDS_MAX >= now_ms:
+            return 0
         sessions = self._sessions
         for evicted in range(EVICTIONS_PER_UPDATE_MAX):
             if not sessions:
                 return evicted
             identity = next(iter(sessions))
-            if sessions[identity].last_timestamp_ms + IDLE_MILLISECONDS_MAX >= now_ms:
+            self._oldest_ms = sessions[identity].last_timestamp_ms
+            if self._oldest_ms + IDLE_MILLISECONDS_MAX >= now_ms:
                 return evicted
             session = sessions.pop(identity)
             self._acknowledge(session, session.last_sequence + 1)
@@ -257,6 +265,7 @@ class Sessions:
     def restore(self, identity: int, session: Session) -> None:
         """Append a session from a snapshot."""
         self._sessions[identity] = session
+        self._newest, self._oldest_ms = None, 0
 
     def restore_forgotten(self, identities: Iterable[int]) -> None:
         """Restore the result of `forgotten` from a snapshot."""
@@ -274,8 +283,12 @@ class Sessions:
         if len(self._sessions) >= SESSIONS_MAX:
             return BatchStatus.REFUSED, None
         session = Session(last_sequence=0, acknowledged_below=1, last_timestamp_ms=now_ms)
-        self._sessions[identity] = session
+        self._sessions[identity] = self._newest = session
         return BatchStatus.RUN, session
+
+
+def _is_cut(result: object) -> bool:
+    return isinstance(result, str) and result == NOT_KEPT
 
 
 def _size(results: list[Any]) -> int:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from rafter_kv.data.growth_rules import GrowthRule
 from rafter_kv.data.state.overlay_view import OverlayView
-from rafter_kv.results import Arguments, Result
+from rafter_kv.results import Arguments, Result, word_at
 
 if TYPE_CHECKING:
     from rafter_kv.data.state.keyspace import KeySpace
@@ -255,7 +255,7 @@ class CommandSpec:
         last = self.last_key if self.last_key >= 0 else len(arguments) + self.last_key
         if first and self.find_keys is None and first == last:
             return [arguments[first]]
-        return [arguments[position] for position in self.key_positions(arguments)]
+        return [word_at(arguments, position) for position in self.key_positions(arguments)]
 
     @property
     def is_keyless(self) -> bool:

@@ -56,8 +56,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import CommandSpec
-from rafter_kv.results import Arguments
+from rafter_kv.results import Arguments, word_at
 
 RUN: Final = b"RAFTER.RUN"
 REPORTS_READS: Final = b" "
@@ -117,13 +118,13 @@ def is_logged(spec: CommandSpec) -> bool:
 
 def is_run(marked: Arguments) -> bool:
     """Return whether a command, with or without a database prefix, is a RUN."""
-    name = marked[0]
+    name = word_at(marked, 0)
     return name == RUN or (len(name) < 4 and name[0] == 64 and marked[1] == RUN)  # 64 is "@"
 
 
 def has_scripts(commands: Sequence[Arguments]) -> bool:
     """Return whether any of the commands is a RUN."""
-    return any(is_run(command) for command in commands)
+    return any(is_run(command) for command in as_list(commands))
 
 
 def is_direct_request(command: Arguments) -> bool:

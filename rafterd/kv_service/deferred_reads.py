@@ -13,7 +13,6 @@ A read for several connections is refused instead: each of them then asks for it
 from collections.abc import Iterable
 from typing import Any, Final, cast
 
-from rafter_core.entries import new_tuple
 from rafter_core.sessions.completion import Completion
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
@@ -130,7 +129,7 @@ class DeferredReads:
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
                 size_bytes = 1
-            outbound.limit = new_tuple(ReplyLimit, (size_bytes, total_bytes, final + granted))
+            outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
             outbound.final_positions = {*final, *shared} if final or shared else ()
 
     def requeue(self, outbound: OutboundBatch, results: list[Any], now_seconds: float) -> set[int]:

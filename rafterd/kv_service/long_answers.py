@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from rafter_core.sessions.batch import BatchOutcome
-from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
+from rafter_core.slices import STEPS_PER_SLICE, Work, as_list, slice_end
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
@@ -56,7 +56,7 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
 
 
 def _is_long(request: Request) -> bool:
-    return sum(map(len, request.batch.commands)) > READ_ARGUMENTS_MAX
+    return sum(len(command) for command in as_list(request.batch.commands)) > READ_ARGUMENTS_MAX
 
 
 def _read_incrementally(
@@ -71,7 +71,7 @@ def _read_rest(
     service: GroupService, machine: KeyValueMachine, request: Request, begin: int, unsent: list[Any]
 ) -> Work:
     """Evaluate the reads of a batch from a position on; `unsent` are the results just before."""
-    commands, is_long, slices = request.batch.commands, _is_long(request), 0
+    commands, is_long, slices = as_list(request.batch.commands), _is_long(request), 0
     while begin < len(commands):
         end, steps = slice_end(commands, begin) if is_long else (len(commands), 0)
         results = machine.look_up_some(commands[begin:end], request.admitted_ms)

@@ -30,8 +30,9 @@ import os
 import secrets
 import time
 from collections.abc import Collection, Iterable
-from typing import Final
+from typing import Final, SupportsIndex, final
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.membership import MEMBERS_MAX
 from rafterd.multiraft.counters import Counter, CounterId, GroupCounter
 from rafterd.multiraft.placement import GROWN_GROUPS_MAX, shard_of_group
@@ -52,12 +53,29 @@ SETTINGS_WORDS: Final = 8
 CERTIFICATE_WORDS: Final = 4
 _MAXMEMORY_WORD: Final = 6
 _FILE_CHANGES_WORD: Final = 7
+_ROUTE: Final[int] = GroupCounter.ROUTE
 WORD_BYTES: Final = 8
 TERM_BITS: Final = 48
 TERM_MASK: Final = (1 << TERM_BITS) - 1
 WORD_MASK: Final = (1 << 64) - 1
 NODE_ID_MAX: Final = (1 << 16) - 1
 """A route has the node id of the leader in the 16 bits above its term."""
+
+
+@final
+class SharedCounter:
+    """One counter that this process writes, for hot paths: it is looked up only once."""
+
+    __slots__ = ("_index", "_words")
+
+    def __init__(self, words: memoryview, counter: CounterId) -> None:
+        self._words = words
+        self._index: SupportsIndex = counter  # an `int` would be boxed at each use
+
+    def add(self, amount: int) -> None:
+        """Increase the counter."""
+        if amount:
+            self._words[self._index] = self._words[self._index] + amount
 
 
 class SharedState:
@@ -75,6 +93,7 @@ class SharedState:
         "_exists_at",
         "_groups_base",
         "_heard_base",
+        "_level",
         "_level_at",
         "_loads_base",
         "_map",
@@ -115,6 +134,7 @@ class SharedState:
         self._loads_base = self._heard_base + capacity + 1
         self._statistics_base = self._loads_base + (capacity + 1) * LOAD_WORDS
         self._origins_base = self._statistics_base + shards * STATISTICS_WORDS
+        self._level = 0
         self._level_at = self._origins_base + shards * (COUNTER_WORDS + STATISTICS_WORDS)
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
@@ -183,11 +203,13 @@ class SharedState:
 
         It survives a restart of shard 0, since the level never decreases.
         """
-        return self._words[self._level_at]
+        if self._level < FEATURE_LEVEL:  # the highest is final, and shared memory is slow to read
+            self._level = self._words[self._level_at]
+        return self._level
 
     def set_feature_level(self, level: int) -> None:
         """Store the feature level of the committed map. Only shard 0 may call this."""
-        self._words[self._level_at] = level
+        self._words[self._level_at] = self._level = level
 
     @property
     def is_removed(self) -> bool:
@@ -247,7 +269,7 @@ class SharedState:
         return rows[0] if len(rows) == 1 else [sum(column) for column in zip(*rows, strict=True)]
 
     def counter_words(self, shard: int) -> memoryview:
-        """Return the counters of one shard for hot paths: `words[Counter.READS_TOTAL] += n`."""
+        """Return the counters of one shard: `words[Counter.READS_TOTAL] += n`."""
         at = self._checked(shard) * COUNTER_WORDS
         return self._words[at : at + COUNTER_WORDS]
 
@@ -290,7 +312,7 @@ class SharedState:
 
     def route(self, group: int) -> tuple[int, int]:
         """Return (leader node, term), as the shard that owns the group knows them; 0: no leader."""
-        word = self._words[self._group_at(group, GroupCounter.ROUTE)]
+        word = self._words[self._group_at(group, _ROUTE)]
         return word >> TERM_BITS, word & TERM_MASK
 
     def local_groups(self) -> list[int]:
@@ -373,7 +395,7 @@ class SharedState:
             raise IndexError(f"shard {shard} of {self.shards}")
         return shard
 
-    def _group_at(self, group: int, word: CounterId) -> int:
+    def _group_at(self, group: int, word: int) -> int:
         if not 0 <= group <= self.capacity:
             raise IndexError(f"group {group} of {self.capacity}")
         return self._groups_base + group * GROUP_WORDS + word

@@ -113,7 +113,7 @@ class ClientListeners:
         await server.start_serving()
 
     def _accept_queue(self, connect: Connect) -> AcceptQueue:
-        clients, now_seconds = self._front.clients, self._environment.elapsed_seconds
+        clients, now_seconds = self._front.clients, self._environment.monotonic_seconds
         return AcceptQueue(
             self._loop,
             connect,

@@ -121,7 +121,7 @@ class ShardServices:
         self._map = self._make_map(environment)
         self._migrations = MigrationService(self.host, self._map.requests.report_migration)
         # Not the slices of the engine: many client commands must not delay the groups.
-        slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
+        slices = Slices(loop.call_soon, on_fatal, environment.monotonic_seconds)
         self._watch_cluster(slices)
         self._leaders = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = self._make_evictor()

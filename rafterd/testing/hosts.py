@@ -111,6 +111,7 @@ class BareHost:
             files=files,
             wall_seconds=self.clock.wall_seconds,
             elapsed_seconds=self.clock.seconds,
+            monotonic_seconds=self.clock.seconds,
             random_bits=self._world.random_bits,
             make_flusher=make_flusher,
             cpu_seconds=float,

@@ -55,9 +55,9 @@ def reply_seeds(generator: random.Random) -> list[bytes]:
         for number in range(50)
         for status in ReplyStatus
     ]
-    for at, reply in enumerate(replies):
+    for reply in replies:
         if reply.status >= ReplyStatus.BLOCKED:
-            replies[at] = reply._replace(results=[[0, 7] * len(reply.results)])
+            reply.results = [[0, 7] * len(reply.results)]
     return [pack_item(encode_reply(reply)[0]) for reply in replies]
 
 

@@ -119,7 +119,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.multiraft.engine.replica:Replica._lose_leadership",
-                "lost = self._proposals\n    self._proposals = deque()",
+                "lost = self._proposals\n    self._proposals = []",
                 "lost = ()",
             ),
             Change(

@@ -181,6 +181,7 @@ class SimNode:
             files=files,
             wall_seconds=self.clock.wall_seconds,
             elapsed_seconds=self.clock.seconds,
+            monotonic_seconds=self.clock.seconds,
             random_bits=self.world.random_bits,
             make_flusher=make_flusher,
             buggify=self._buggify,

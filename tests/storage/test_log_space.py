@@ -58,19 +58,21 @@ def test_segments_leave_oldest_first_and_once() -> None:
 
 def test_oldest_needed_is_that_of_any_group_and_at_most_the_head() -> None:
     space = space_of(3, 4, 5, 6)
-    assert space.oldest_needed([], 6) == 6
+    assert space.oldest_needed({}, 6) == 6
     space.invalidate_oldest()
-    assert space.oldest_needed([state_in(5, 6), state_in(4, 6), GroupLogState(9, 0)], 6) == 4
+    assert (
+        space.oldest_needed({1: state_in(5, 6), 2: state_in(4, 6), 9: GroupLogState(9, 0)}, 6) == 4
+    )
 
 
 def test_oldest_needed_is_looked_for_again_only_after_a_change() -> None:
     space = space_of(3, 4)
-    assert space.oldest_needed([state_in(3)], 4) == 3
-    assert space.oldest_needed([], 4) == 3
+    assert space.oldest_needed({1: state_in(3)}, 4) == 3
+    assert space.oldest_needed({}, 4) == 3
     space.invalidate_oldest()
-    assert space.oldest_needed([], 4) == 4
+    assert space.oldest_needed({}, 4) == 4
     space.add(header(5))
-    assert space.oldest_needed([], 5) == 5
+    assert space.oldest_needed({}, 5) == 5
 
 
 @pytest.mark.parametrize(

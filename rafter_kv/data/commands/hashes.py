@@ -52,6 +52,7 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     Result,
+    word_at,
     wrong_arity,
 )
 
@@ -70,14 +71,15 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:
         return wrong_arity(arguments[0])
-    data = keyspace.take_tiny(arguments[1], EMPTY_HASH, now_ms)
+    key = word_at(arguments, 1)
+    data = keyspace.take_tiny(key, EMPTY_HASH, now_ms)
     if data is not None and len(arguments) <= _TINY_ARGUMENTS:
         pairs = [*arguments[2:]]
-        if sum([len(word) for word in pairs]) <= TINY_BYTES:
+        if sum(len(word) for word in pairs) <= TINY_BYTES:
             packed, added = with_fields(data, pairs)
-            keyspace.replace(arguments[1], packed, b"hset")
+            keyspace.replace(key, packed, b"hset")
             return OK if arguments[0] == b"HMSET" else added
-    fields = take_hash(keyspace, arguments[1], arguments, now_ms)
+    fields = take_hash(keyspace, key, arguments, now_ms)
     if fields is None:
         fields = HashValue()
     return change_members(keyspace, arguments, fields, _put, b"hset")

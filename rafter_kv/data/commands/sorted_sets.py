@@ -55,6 +55,7 @@ from rafter_kv.results import (
     PagedArray,
     Result,
     array_of,
+    word_at,
     wrong_arity,
 )
 
@@ -96,9 +97,9 @@ def _parse_score(text: bytes) -> float:
          access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
-    score = parse_double(arguments[2]) if len(arguments) == 4 else None
+    score = parse_double(word_at(arguments, 2)) if len(arguments) == 4 else None
     if score is not None:
-        return add_member(keyspace, arguments[1], arguments[3], score, now_ms)
+        return add_member(keyspace, word_at(arguments, 1), word_at(arguments, 3), score, now_ms)
     first = _first_score(arguments)
     options = {option.upper() for option in arguments[2:first]}
     return add_members(keyspace, arguments[1], options, arguments[first:], now_ms)

@@ -42,6 +42,7 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     Result,
+    word_at,
     wrong_arity,
 )
 
@@ -198,7 +199,8 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """MGET key [key ...]. Values of other types are returned as nil."""
     values: list[bytes | None] = []
-    for key in arguments[1:]:
+    for at in range(1, len(arguments)):
+        key = word_at(arguments, at)
         value = keyspace.read(key, now_ms)
         if isinstance(value, LongString):
             cost = len(value) // BYTES_PER_STEP

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
+from rafter_core.slices import as_list
 from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.feeds import DELIVER
@@ -31,7 +32,14 @@ from rafter_kv.data.machine.steps import (
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases, count_names, split_database
 from rafter_kv.data.state.feed_set import Feed, FeedSet
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX
-from rafter_kv.results import NO_ADDRESS_SPACE, OUT_OF_MEMORY, Arguments, CommandError, printable
+from rafter_kv.results import (
+    NO_ADDRESS_SPACE,
+    OUT_OF_MEMORY,
+    Arguments,
+    CommandError,
+    printable,
+    word_at,
+)
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
@@ -55,10 +63,11 @@ def needs_check(batch: Batch) -> bool:
     """Return whether `admitted` or a dry run could refuse anything. Called for all writes."""
     if len(batch.commands) > _UNCHECKED_COMMANDS_MAX and is_unit(batch.commands):
         return is_undecided(batch.commands)
-    has_transaction = False
-    for command in batch.commands:
-        name = command[0]
-        if name not in _CHECKED_OR_MARK:
+    has_transaction, unchecked = False, b""
+    for command in as_list(batch.commands):
+        name = word_at(command, 0)
+        if name is unchecked or name not in _CHECKED_OR_MARK:  # a batch mostly repeats a name
+            unchecked = name
             continue
         if name in (TOGETHER, TRANSACTION):
             has_transaction = True

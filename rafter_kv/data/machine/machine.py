@@ -25,7 +25,7 @@ from rafter_core.sessions.batch import (
 )
 from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
 from rafter_core.sessions.session import BatchStatus, Session, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE, slice_end
+from rafter_core.slices import STEPS_PER_SLICE, as_list, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Operation, Trait
@@ -49,10 +49,10 @@ from rafter_kv.data.machine.machine_state import MachineState
 from rafter_kv.data.machine.step_execution import as_tuples, begin_batch, fit_results
 from rafter_kv.data.machine.steps import (
     HOLD,
-    TOGETHER,
     TRANSACTION,
     VERSION,
     WATCH,
+    is_unit,
     step_of,
 )
 from rafter_kv.data.machine.stopwatch import Stopwatch, timed
@@ -94,6 +94,8 @@ REPLY_DROPPED: Final = (
     "together exceed 256 MiB; read less at a time"
 )
 
+_OPERATIONS: Final = OPERATIONS
+"""Compiled code would look up a name from an interpreted module at each use."""
 _SHORT_BYTES: Final = 1024
 _BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
     name
@@ -223,7 +225,8 @@ class KeyValueMachine(MachineState):
                 yield 1
         self._sessions.evict(self._timestamp_ms)
         for at in range(len(items) // 4):
-            identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
+            identity, sequence = items[4 * at], items[4 * at + 1]
+            acknowledged_below, blob = items[4 * at + 2], items[4 * at + 3]
             batch: Batch | None = batches[at] if batches else None
             self.running_batch, self.running_command = at, 0
             status, session = self._sessions.admit(
@@ -384,7 +387,7 @@ class KeyValueMachine(MachineState):
         self._transactions.timestamp_ms = 0
         known: list[Result] | None = None
         waiting = commands
-        if len(commands) > 0 and commands[0][0] == TOGETHER:
+        if len(commands) > 0 and is_unit(commands):
             if step_of(commands)[0] == HOLD:
                 self._replies.begin([])  # a dropped value would look like a missing key
                 commands = yield from as_tuples(commands)
@@ -394,11 +397,12 @@ class KeyValueMachine(MachineState):
             self._databases.repeat_reads(True)
         self._time_events(self._transactions.timestamp_ms or self._timestamp_ms)
         results: list[Result] = []
+        listed = as_list(waiting)
         is_paged, has_yielded = is_large or is_huge, False
         while len(results) < len(waiting):
-            end, cost = slice_end(waiting, len(results)) if is_paged else (len(waiting), 1)
+            end, cost = slice_end(listed, len(results)) if is_paged else (len(waiting), 1)
             count = len(results)
-            is_done = self._execute_timed(waiting, end, results)
+            is_done = self._execute_timed(listed, end, results)
             if is_paged or not is_done:
                 has_yielded = True
                 self.running_command = max(0, len(results) - 1)
@@ -453,9 +457,7 @@ class KeyValueMachine(MachineState):
         slices, times = self.slices, self._times
         return rest if slices is None or not times else timed(rest, slices.now_seconds, times, -1)
 
-    def _execute_timed(
-        self, commands: Sequence[Arguments], end: int, results: list[Result]
-    ) -> bool:
+    def _execute_timed(self, commands: list[Arguments], end: int, results: list[Result]) -> bool:
         slices, times = self.slices, self._times
         if slices is None or times is None:
             return self._execute(commands, end, results, None)
@@ -466,7 +468,7 @@ class KeyValueMachine(MachineState):
 
     def _execute(
         self,
-        commands: Sequence[Arguments],
+        commands: list[Arguments],
         end: int,
         results: list[Result],
         stopwatch: Stopwatch | None,
@@ -476,7 +478,8 @@ class KeyValueMachine(MachineState):
         Returns False if it has stopped: after a `LongResult`, or because the time is over.
         """
         databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
-        for marked in commands[len(results) : end]:
+        for at in range(len(results), end):
+            marked = commands[at]
             if not self._append_to_feeds(marked):
                 return False
             keyspace = databases.first
@@ -484,7 +487,7 @@ class KeyValueMachine(MachineState):
                 results.append(OK)
                 continue
             command, name = marked, word_at(marked, 0)
-            operation = OPERATIONS.get(name)
+            operation = _OPERATIONS.get(name)
             if operation is None:
                 if name == REFUSED:
                     results.append(command[1].decode())

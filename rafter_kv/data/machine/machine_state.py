@@ -18,7 +18,7 @@ from rafter_core.features import (
     STREAM_CHUNKS_LEVEL,
 )
 from rafter_core.sessions.session import Sessions
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, as_list
 from rafter_kv.data.commands.long_replies import whole_text
 from rafter_kv.data.commands.table import READ_OPERATIONS
 from rafter_kv.data.legacy.interface import ScriptEngine
@@ -322,7 +322,7 @@ class MachineState(KeyedMachine):
     ) -> list[Result]:
         now_ms = max(now_ms, self._timestamp_ms)
         results: list[Result] = []
-        for marked in commands:
+        for marked in as_list(commands):
             command, keyspace = marked, self._databases.first
             name = word_at(marked, 0)
             if name.startswith(b"@"):

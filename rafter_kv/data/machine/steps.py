@@ -45,11 +45,10 @@ from rafter_kv.data.machine.effects import EFFECTS, locked_keys
 from rafter_kv.data.script_requests import PEEK, PREPARED, RUN
 from rafter_kv.data.slot_transfer.commands import HANDOVER
 from rafter_kv.data.state.databases import split_database
+from rafter_kv.results import Arguments, word_at
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-
-    from rafter_kv.results import Arguments
 
 TOGETHER: Final = b"RAFTER.TOGETHER"
 """The first command of a transaction, whose commands are executed together or not at all; no client
@@ -293,7 +292,7 @@ def is_step(command: Arguments) -> bool:
 
 def is_unit(commands: Sequence[Arguments]) -> bool:
     """Return whether a batch is executed as a whole or not at all: see `decode_unit`."""
-    return commands[0][0] == TOGETHER
+    return word_at(commands[0], 0) == TOGETHER
 
 
 def is_commit_step(commands: Sequence[Arguments]) -> bool:

@@ -98,7 +98,7 @@ class Databases(LimitedStrings):
         self._empty: KeySpace | None = None
         self.first = KeySpace() if first is None else first
         self.first.databases = self
-        self._used: Sequence[KeySpace] = (self.first,)
+        self._used = [self.first]
         self.lazy_free = self.first.lazy_free
         self.scripts = ScriptStore()
         self.script_host = None
@@ -175,8 +175,8 @@ class Databases(LimitedStrings):
         for keyspace in self.used():
             keyspace.lazy_free = lazy_free
 
-    def used(self) -> Sequence[KeySpace]:
-        """Return the existing keyspaces, database 0 first."""
+    def used(self) -> list[KeySpace]:
+        """Return the existing keyspaces, database 0 first. The list must not be changed."""
         if not self._used:
             self._used = [keyspace for _, keyspace in self.numbered()]
         return self._used
@@ -227,10 +227,10 @@ class Databases(LimitedStrings):
                 keyspace.repeats_reads = is_so
         return before
 
-    def counted(self) -> Sequence[KeySpace]:
+    def counted(self) -> list[KeySpace]:
         """Return the keyspaces that count hits and misses."""
         used = self.used()
-        return used if self._empty is None else (*used, self._empty)
+        return used if self._empty is None else [*used, self._empty]
 
     def swap(self, one: int, other: int) -> None:
         if one == other:
@@ -263,7 +263,7 @@ class Databases(LimitedStrings):
         self.keep_image = self.mark = self.set_writer = _keep_none
 
     def _set(self, number: int, keyspace: KeySpace) -> None:
-        keyspace.number, self._used = number, ()
+        keyspace.number, self._used = number, []
         if number:
             self._others[number] = keyspace
         else:

@@ -35,6 +35,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_service import GroupService, ProposedEntry
 from rafterd.multiraft.routing.requests import LATE_SHARE, ReplyStatus, ReplyWriter, Request
+from rafterd.multiraft.shared import SharedCounter
 
 _NAMED_COUNTS: Final = 64
 
@@ -61,6 +62,7 @@ class KvQueue(GroupService):
         self.scripts: ScriptHooks | None = None
         self.entries = EntryRules(replica, machine, self.locked_keys)
         self._reads = LeaderReads(machine)
+        self._hits = SharedCounter(counters, Counter.KEYSPACE_HITS_TOTAL)
         self._may_expire_more = False
         self._named = (0, 0, 0)  # the session, ticket and position in the last keepalive
         self._named_count = self._named_ms = 0
@@ -389,8 +391,7 @@ class KvQueue(GroupService):
     def count_keys(self) -> None:
         """Add the hits and misses of reads, and expired keys, to the shard's counters."""
         hits, misses, expired = self.machine.take_counts()
-        if hits:
-            self._counters[Counter.KEYSPACE_HITS_TOTAL] += hits
+        self._hits.add(hits)
         if misses:
             self._counters[Counter.KEYSPACE_MISSES_TOTAL] += misses
         if expired:

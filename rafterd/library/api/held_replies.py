@@ -77,5 +77,6 @@ class HeldReplies(ReplyWriter):
         self._asked_index, self._end_seconds = 0, None
         for _, request, reply in held:
             status = ReplyStatus.NOT_LEADER if request.is_read else ReplyStatus.LOST
-            lost = reply._replace(status=status, results=[], leader=0)
+            lost = reply.copy()
+            lost.status, lost.results, lost.leader = status, [], 0
             self._sender.write(request, lost if reply.results else reply)

@@ -23,6 +23,7 @@ and of later ones are held until both are done.
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Container, Iterable
 from typing import Any, Final
 
@@ -42,7 +43,6 @@ from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices, Work
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_state import GroupChange
-from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.flusher import Job, MakeFlusher, make_flusher
@@ -63,6 +63,7 @@ from rafterd.multiraft.engine.raft_sender import (
 )
 from rafterd.multiraft.engine.replica import LogPosition, Replica
 from rafterd.multiraft.placement import node_of, shard_of_group
+from rafterd.multiraft.shared import SharedCounter
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -98,7 +99,7 @@ class Engine(RoundScheduler):
         on_fatal: Callable[[BaseException], None],
         make_flusher: MakeFlusher = make_flusher,
         buggify: Buggify = never,
-        now_seconds: Callable[[], float] = elapsed_seconds,
+        now_seconds: Callable[[], float] = time.monotonic,
     ) -> None:
         """Begin without groups. `snapshots` must be set before the first round."""
         self.snapshots: SnapshotHandler
@@ -110,11 +111,14 @@ class Engine(RoundScheduler):
         self._now_seconds = now_seconds
         self._buggify = buggify
         self._loop = loop
+        # Bound once, since compiled code would look up both for each round.
+        self._call_soon: Callable[[Callable[[], None]], object] = loop.call_soon
+        self._next_round = self._scheduled_round
         self._owner = owner
         self._store = store
         self._sender = RaftSender(links, shard_counts, self._send_snapshot)
         self._shard_counts = shard_counts
-        self._counters = counters
+        self._applied = SharedCounter(counters, Counter.ENTRIES_APPLIED_TOTAL)
         self._on_fatal = on_fatal
         self._log = LogWriter(
             loop=loop,
@@ -190,7 +194,7 @@ class Engine(RoundScheduler):
         """Run a round soon; calling it again before then changes nothing."""
         if not self._is_scheduled and not self._is_stopped:
             self._is_scheduled = True
-            self._loop.call_soon(self._scheduled_round)
+            self._call_soon(self._next_round)
 
     def schedule_flush(self) -> None:
         if not self._is_flush_ahead:
@@ -468,8 +472,7 @@ class Engine(RoundScheduler):
             replica.readies_in_storage += 1
         else:
             self._ready_stored(replica, ready)
-        if ready.committed:
-            self._counters[Counter.ENTRIES_APPLIED_TOTAL] += len(ready.committed)
+        self._applied.add(len(ready.committed))
         replica.publish_route()
         if replica.is_busy and replica not in self._working:
             self._working[replica] = None

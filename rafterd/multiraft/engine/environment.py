@@ -19,7 +19,9 @@ from rafterd.multiraft.engine.resources import Resources, read_resources
 class Environment:
     """The machine of one shard; by default the real one.
 
-    `random_bits(n)` returns n random bits.
+    `random_bits(n)` returns n random bits. `elapsed_seconds` includes the time for which the
+    machine was suspended. `monotonic_seconds` is the event loop's clock, read anew: it need not
+    include that time, and costs a third as much.
     """
 
     files: FileSystem = REAL_FILE_SYSTEM
@@ -30,3 +32,4 @@ class Environment:
     buggify: Buggify = never
     resources: Callable[[], Resources] = read_resources
     cpu_seconds: Callable[[], float] = time.thread_time
+    monotonic_seconds: Callable[[], float] = time.monotonic

@@ -10,14 +10,15 @@ large.
 import asyncio
 import queue
 import threading
+import time
 from collections.abc import Callable
-from time import perf_counter
 from typing import Final, Protocol
 
 INLINE_SECONDS_MAX: Final = 0.005
 """How long a job may block the event loop."""
 SLOW_DISK_SECONDS: Final = 1.0
 """After a slower job, all jobs run on the thread for this long."""
+_perf_counter: Final = time.perf_counter
 
 
 class Job(Protocol):
@@ -64,7 +65,7 @@ class InlineFlusher:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
         self.job_seconds = 0.0
-        self._loop = loop
+        self._call_soon: Callable[[Callable[[], None]], object] = loop.call_soon
         self._on_done = on_done
         self._busy = False
         self._job: Job | None = None
@@ -79,7 +80,7 @@ class InlineFlusher:
             raise RuntimeError("the flusher runs one job at a time")
         self._busy = True
         self._job = job
-        self._loop.call_soon(self._work)
+        self._call_soon(self._work)
 
     def _work(self) -> None:
         job, self._job = self._job, None
@@ -183,13 +184,13 @@ class AutoFlusher:
 
 def _run(job: Job) -> tuple[Exception | None, float]:
     """Run a job; return the error that it ended with, if any, and the seconds that it took."""
-    began_seconds = perf_counter()
+    began_seconds = _perf_counter()
     failure: Exception | None = None
     try:
         job.run()
     except Exception as error:  # noqa: BLE001 - handed to the loop, which stops the shard
         failure = error
-    return failure, perf_counter() - began_seconds
+    return failure, _perf_counter() - began_seconds
 
 
 def make_flusher(mode: str, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> Flusher:

@@ -6,7 +6,7 @@ Log maintenance runs when the log is idle.
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from rafter_core import HardState, Ready
@@ -21,6 +21,7 @@ from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.engine.flusher import Flusher, Job, MakeFlusher, OnDone
 from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.shared import SharedCounter
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -71,6 +72,7 @@ class LogWriter:
         self._store = store
         self._scheduler = scheduler
         self._counters = counters
+        self._rounds = SharedCounter(counters, Counter.ROUNDS_TOTAL)
         self._buggify = buggify
         self._flusher: Flusher = make_flusher(sync_mode, loop, on_done)
         # The contents of the next write job, in the order of the Readys.
@@ -159,7 +161,10 @@ class LogWriter:
             return waiting
         self._must_sync = False
         self._in_job = waiting
-        self._changes_in_job, self._changes = self._changes, []
+        changes: Sequence[GroupChange] = ()
+        if self._changes:
+            self._changes_in_job, self._changes = self._changes, []
+            changes = [each.change for each in self._changes_in_job]
         # A commit index alone is not worth a sync; it rides along with the next record.
         writes = [
             new_tuple(
@@ -174,12 +179,12 @@ class LogWriter:
             for pending in waiting
             if must_be_written(pending.ready)
         ]
-        job = self._store.begin(writes, [each.change for each in self._changes_in_job])
+        job = self._store.begin(writes, changes)
         # Changes alone would only be written; they are rare, and what follows them must wait.
         job.must_sync = job.must_sync or bool(self._changes_in_job)
         job.shares_disk = self.other_disk_users > 0
         self._flusher.submit(job)
-        self._counters[Counter.ROUNDS_TOTAL] += 1
+        self._rounds.add(1)
         self._bytes_since_maintenance += job.end - job.offset
         self._written_seconds = self._loop.time()
         return []
@@ -206,9 +211,10 @@ class LogWriter:
         if job.must_sync and len(self._sync_seconds) < _SAMPLES_MAX:
             self._sync_seconds.append(self._flusher.job_seconds)
         durable, self._in_job = self._in_job, []
-        changed, self._changes_in_job = self._changes_in_job, []
-        for _, on_end in changed:
-            on_end(True)
+        if self._changes_in_job:
+            changed, self._changes_in_job = self._changes_in_job, []
+            for _, on_end in changed:
+                on_end(True)
         return durable
 
     # Housekeeping -----------------------------------------------------------------------------

@@ -21,6 +21,7 @@ GroupMessage = tuple[int, Message]
 JoinMessages = Callable[[Sequence[GroupMessage]], object]
 """Encodes several messages as one item: `rafter_core.messages_to_wire`."""
 
+_RAFT: Final = Channel.RAFT
 _SIGNS_OF_ELECTIONS: Final = (
     MessageKind.PRE_VOTE, MessageKind.VOTE, MessageKind.APPEND, MessageKind.HEARTBEAT,
 )  # fmt: skip
@@ -102,14 +103,14 @@ class RaftSender:
             return
         if len(pairs) == 1:
             shard = shard_of_group(pairs[0][0], shards)
-            self._links.post_joined(node, shard, Channel.RAFT, pairs, messages_to_wire)
+            self._links.post_joined(node, shard, _RAFT, pairs, messages_to_wire)
             return
         for shard, shard_pairs in _by_shard(pairs, shards):
             begin = 0
             while begin < len(shard_pairs):
                 end = _item_end(shard_pairs, begin)
                 part, begin = shard_pairs[begin:end], end
-                self._links.post_joined(node, shard, Channel.RAFT, part, messages_to_wire)
+                self._links.post_joined(node, shard, _RAFT, part, messages_to_wire)
 
 
 def _item_end(pairs: list[GroupMessage], begin: int) -> int:

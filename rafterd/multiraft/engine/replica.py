@@ -208,7 +208,7 @@ class Replica:
         self.history = _history_from(start.index, machine)
         self._applied_term = start.term
         self._membership_index = start.membership_index
-        self._proposals: deque[tuple[int, int, Proposal]] = deque()
+        self._proposals: list[tuple[int, int, Proposal]] = []
         self._reads: deque[ReadState] = deque()
         self.own_reads: dict[bytes, Callable[[int], None]] = {}
         """By context, for reads that the listener has not started: who gets the read's index, when
@@ -327,7 +327,7 @@ class Replica:
         self._leader_term = 0
         self._reads.clear()
         lost = self._proposals
-        self._proposals = deque()
+        self._proposals = []
         for _, _, proposal in lost:
             proposal.lost()
         if self.listener is not None:
@@ -419,7 +419,7 @@ class Replica:
             if proposals and proposals[0][0] <= entry.index:
                 index, term, proposal = proposals[0]
                 if index != entry.index or term != entry.term:
-                    proposals.popleft()
+                    proposals.pop(0)
                     proposal.lost()
                     proposal = None
             if proposal is None:
@@ -446,7 +446,7 @@ class Replica:
             if not results:
                 self._is_begun = True
                 return position
-            proposals.popleft()
+            proposals.pop(0)
             proposal.applied(results[0])
             if self.slow_reads:
                 return position + 1
@@ -562,7 +562,7 @@ class Replica:
         if self._proposals and self._proposals[0][0] <= entry.index:
             index, term, proposal = self._proposals[0]
             if index != entry.index or term != entry.term:
-                self._proposals.popleft()
+                self._proposals.pop(0)
                 proposal.lost()
                 proposal = None
         is_begun, self._is_begun = self._is_begun, False
@@ -573,7 +573,7 @@ class Replica:
                     yield from self.slow_reads.popleft()
             # Leadership may have been lost meanwhile, and the proposal with it.
             if self._proposals and self._proposals[0][2] is proposal:
-                self._proposals.popleft()
+                self._proposals.pop(0)
             else:
                 proposal = None
         context = None if proposal is None else proposal.context

@@ -158,7 +158,7 @@ class GroupHost:
             on_fatal=self.on_fatal,
             make_flusher=self._surroundings.environment.make_flusher,
             buggify=self._surroundings.environment.buggify,
-            now_seconds=self._surroundings.environment.elapsed_seconds,
+            now_seconds=self._surroundings.environment.monotonic_seconds,
         )
 
     def _make_leadership(self) -> Leadership:

@@ -212,7 +212,7 @@ class CommandQueue:
     def write_positions(self, count: int) -> list[int] | None:
         """Return the indexes of the writes among the first `count` commands; None if all write."""
         writes = self._writes if count == len(self._writes) else self._writes[:count]
-        if False not in writes:
+        if all(is_write for is_write in writes):
             return None
         return [at for at, is_write in enumerate(writes) if is_write]
 

@@ -32,14 +32,19 @@ of the queue while its chunks are proposed, one in each round.
 
 from collections import deque
 from collections.abc import Generator, Iterable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, final
 
 from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
-from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import ChunkReader, chunks_of
-from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_chunk, pack_payload
+from rafter_core.sessions.batch import (
+    Batch,
+    BatchOutcome,
+    pack_after_chunks,
+    pack_chunk,
+    pack_payload,
+)
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import EVICTIONS_PER_UPDATE_MAX, BatchStatus
 from rafter_transport.framing import MESSAGE_BYTES
@@ -50,6 +55,7 @@ from rafterd.multiraft.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_time import GroupTime
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
+from rafterd.multiraft.shared import SharedCounter
 
 ENTRIES_IN_FLIGHT_MAX: Final = 2
 SHARED_COMMANDS_MIN: Final = 8
@@ -70,6 +76,8 @@ STATUS_OF_OUTCOME: Final = {
     BatchStatus.EXPIRED: ReplyStatus.EXPIRED,
     BatchStatus.REFUSED: ReplyStatus.REFUSED,
 }
+
+_from_bytes: Final = int.from_bytes
 
 Origin = tuple[int, int] | None
 
@@ -138,14 +146,14 @@ class ProposedEntry(Proposal):
     def __init__(
         self,
         service: "GroupService",
-        rounds: tuple[int, ...],
+        rounds: "dict[int, _ReadRound]",
         before: list[Request],
         writes: list[Request],
         after: list[Request],
         writers: set[Origin],
     ) -> None:
         self.service = service
-        self.rounds = rounds
+        self.rounds = tuple(rounds) if rounds else ()
         self.before = before
         self.writes = writes
         self.after = after
@@ -204,11 +212,15 @@ class ProposedEntry(Proposal):
         self.service.in_flight.remove(self)
 
 
-class _ReadRound(NamedTuple):
+@final
+class _ReadRound:
     """One ReadIndex round: its reads, and the entries that were in flight when it started."""
 
-    requests: list[Request]
-    entries: tuple[ProposedEntry, ...]
+    __slots__ = ("entries", "requests")
+
+    def __init__(self, requests: list[Request], entries: list[ProposedEntry]) -> None:
+        self.requests = requests
+        self.entries = entries
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -230,6 +242,10 @@ class GroupService(ReplicaListener):
         self.time = GroupTime(clock)
         self._clock = clock
         self._counters = counters
+        self._proposals = SharedCounter(counters, Counter.PROPOSALS_TOTAL)
+        self._read_index_rounds = SharedCounter(counters, Counter.READ_INDEX_ROUNDS_TOTAL)
+        self._commands = SharedCounter(replica.words, GroupCounter.COMMANDS_TOTAL)
+        self._writes = SharedCounter(replica.words, GroupCounter.WRITES_TOTAL)
         self._replies = replies
         self._buggify = buggify
         self.is_term_applied = False
@@ -242,7 +258,7 @@ class GroupService(ReplicaListener):
         # The session for which `with_keepalives` has last worked; 0 if it was for several.
         self._long_session = 0
         self._round_number = 0
-        self.in_flight: deque[ProposedEntry] = deque()
+        self.in_flight: list[ProposedEntry] = []
 
     @property
     def is_settled(self) -> bool:
@@ -302,10 +318,9 @@ class GroupService(ReplicaListener):
 
     def count_commands(self, batch: Batch) -> None:
         """Count the commands of the group, by which its load is known."""
-        words, count = self.replica.words, len(batch.commands)
-        words[GroupCounter.COMMANDS_TOTAL] += count
-        positions = batch.write_positions
-        words[GroupCounter.WRITES_TOTAL] += count if positions is None else len(positions)
+        count, positions = len(batch.commands), batch.write_positions
+        self._commands.add(count)
+        self._writes.add(count if positions is None else len(positions))
 
     # The replica's listener -------------------------------------------------------------------
 
@@ -342,7 +357,7 @@ class GroupService(ReplicaListener):
 
     def read_confirmed(self, context: bytes) -> None:
         """Answer the reads of one ReadIndex round."""
-        self.finish_round(int.from_bytes(context, "little"))
+        self.finish_round(_from_bytes(context, "little"))
 
     def leadership_lost(self) -> None:
         """Refuse all waiting requests; none of them was proposed."""
@@ -469,7 +484,7 @@ class GroupService(ReplicaListener):
 
     def _propose_chunk(self, chunks: EntryChunks, reads: list[Request], now_ms: int) -> None:
         """Propose a chunk of the batch at the head of the queue; the reads stood before that."""
-        entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
+        entry = ProposedEntry(self, self._read_rounds, reads, [], [], set())
         if self._append(chunks.payload(now_ms), entry, now_ms):
             chunks.advance()
             self.keep_alive(self._queue[0])
@@ -484,7 +499,7 @@ class GroupService(ReplicaListener):
         writers: set[Origin],
         now_ms: int,
     ) -> bool:
-        entry = ProposedEntry(self, tuple(self._read_rounds), before, writes, after, writers)
+        entry = ProposedEntry(self, self._read_rounds, before, writes, after, writers)
         chunks = self._chunks
         if chunks is not None and entry.batches == [chunks.asked]:
             entry.batches = [chunks.batch]
@@ -504,7 +519,7 @@ class GroupService(ReplicaListener):
         if not self.replica.propose(payload, entry):
             return False
         self._scheduler.mark(self.replica)
-        self._counters[Counter.PROPOSALS_TOTAL] += 1
+        self._proposals.add(1)
         self.in_flight.append(entry)
         return True
 
@@ -539,9 +554,7 @@ class GroupService(ReplicaListener):
     def _add_round(self, requests: list[Request]) -> bytes:
         """Keep reads until `read_confirmed` is called with the result."""
         self._round_number += 1
-        self._read_rounds[self._round_number] = new_tuple(
-            _ReadRound, (requests, tuple(self.in_flight))
-        )
+        self._read_rounds[self._round_number] = _ReadRound(requests, self.in_flight.copy())
         return self._round_number.to_bytes(8, "little")
 
     def _start_read_round(self, requests: list[Request]) -> None:
@@ -552,7 +565,7 @@ class GroupService(ReplicaListener):
             for request in requests:
                 self.answer(request, ReplyStatus.NOT_LEADER)
             return
-        self._counters[Counter.READ_INDEX_ROUNDS_TOTAL] += 1
+        self._read_index_rounds.add(1)
 
     def finish_round(self, number: int) -> None:
         """Answer the reads of a round, unless an entry's commit has answered them before."""
@@ -585,7 +598,7 @@ class GroupService(ReplicaListener):
         """Answer the requests of an entry that was just applied."""
         assert len(requests) == len(outcomes), "each batch has one outcome"
         for at, request in enumerate(requests):
-            outcome = outcomes[at]
+            outcome: BatchOutcome = outcomes[at]
             self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
 
     def with_keepalives(
@@ -620,7 +633,7 @@ class GroupService(ReplicaListener):
         is_last: bool = True,  # positional on the hot path
     ) -> None:
         """Send the reply of `request`, or a page of it, to the router that it came from."""
-        fields = (
+        reply = Reply(
             request.ticket,
             request.attempt,
             status,
@@ -632,7 +645,7 @@ class GroupService(ReplicaListener):
             self._newer_table(request),
             request.times if is_last else None,
         )
-        self._replies.write(request, new_tuple(Reply, fields))
+        self._replies.write(request, reply)
 
     def sender_supports(self, request: Request, level: int) -> bool:
         """Tell whether the reply to a request may have the form of a feature level."""

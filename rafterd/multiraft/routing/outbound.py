@@ -13,7 +13,6 @@ change both classes of this module, and keep these invariants:
 - News of an older term never replaces the leader.
 """
 
-from collections import deque
 from collections.abc import Container, Sequence
 from typing import Any, Final, cast, final
 
@@ -91,7 +90,7 @@ class OutboundBatch:
         self.slots = slots
         self.positions = positions
         self._deadline_seconds = self._due_seconds = deadline_seconds
-        self.is_read = batch.write_positions == []
+        self.is_read = batch.is_read
         self.is_unit = False
         """Whether its commands are one transaction. They then have the same slot."""
         self.weight = 1.0  # among the batches in flight; less for a part
@@ -279,7 +278,7 @@ class Route:
         """The epoch of the slot table that routed the waiting commands."""
         self.set_members(members, own_node)
         self.queue = CommandQueue(timeout)
-        self.outstanding: deque[OutboundBatch] = deque()
+        self.outstanding: list[OutboundBatch] = []
         self.session = session
         self.sequence = 0
         self.done_session = 0
@@ -408,7 +407,7 @@ class Route:
         return self.sequence + 1
 
 
-def poison_reads(outstanding: deque[OutboundBatch]) -> None:
+def poison_reads(outstanding: list[OutboundBatch]) -> None:
     """Mark the reads that a repetition could evaluate after a later write of their own connection.
 
     A batch that is sent again may turn out to be executed already, and so may later batches: its
@@ -435,7 +434,7 @@ def poison_reads(outstanding: deque[OutboundBatch]) -> None:
                 outbound.poison(index, outbound.attempt)
 
 
-def poison_overtaken(outstanding: deque[OutboundBatch], finished: OutboundBatch) -> None:
+def poison_overtaken(outstanding: list[OutboundBatch], finished: OutboundBatch) -> None:
     """Mark the reads of batches before `finished` whose connections have got replies from it.
 
     Answers come in order unless one is lost. The batches before `finished` have been sent again or

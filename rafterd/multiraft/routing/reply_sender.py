@@ -165,7 +165,8 @@ class ReplySender(ReplyWriter):
             return None  # the node has come back with an older version, which would close the link
         is_early = self._router.feature_level < EXECUTION_TIMES_LEVEL
         if is_early and reply.times and not self.supports((node, shard), EXECUTION_TIMES_LEVEL):
-            reply = reply._replace(times=None)
+            reply = reply.copy()
+            reply.times = None
         links = self._links
         item, rest = encode_reply(reply)
         if links.post(node, shard, Channel.REPLY, item):

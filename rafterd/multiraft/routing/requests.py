@@ -16,11 +16,10 @@ This module owns their wire format, and keeps no state. Invariants:
 
 from collections.abc import Generator
 from enum import IntEnum
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.entries import new_tuple
 from rafter_core.sessions.batch import Batch, BatchError, CommandRules, read_batch_incrementally
 from rafter_transport.payload import PayloadError, pack_item
 from rafterd.multiraft.placement import node_of
@@ -60,19 +59,23 @@ class ReplyStatus(IntEnum):
     RELEASE = 12  # ends the DELAY with the same `start`, usually after the answer
 
 
-_STATUS_MAX: Final = max(ReplyStatus)
+_STATUSES: Final = [*ReplyStatus]
 _BLOCKED: Final = int(ReplyStatus.BLOCKED)
 _DELAY: Final = int(ReplyStatus.DELAY)
 _RECALLED: Final = int(ReplyStatus.RECALLED)
 
 
-class ReplyLimit(NamedTuple):
+@final
+class ReplyLimit:
     """The replies that a router takes for the reads of a batch. The service may defer others."""
 
-    reply_bytes: int
-    total_bytes: int
-    exempt: list[int]
-    """The positions of the commands that have to be answered in any case."""
+    __slots__ = ("exempt", "reply_bytes", "total_bytes")
+
+    def __init__(self, reply_bytes: int, total_bytes: int, exempt: list[int]) -> None:
+        self.reply_bytes = reply_bytes
+        self.total_bytes = total_bytes
+        self.exempt = exempt
+        """The positions of the commands that have to be answered in any case."""
 
 
 class Request:
@@ -135,7 +138,7 @@ class Request:
         self.ticket = ticket
         self.attempt = attempt
         self.origin = origin
-        self.is_read = batch.write_positions == []
+        self.is_read = batch.is_read
         self.size_bytes = len(batch.blob)
         self.step: object = None
         self.epoch = 0
@@ -181,7 +184,8 @@ class Request:
         self.batch = later.batch.with_commands(self.batch.commands)
 
 
-class Reply(NamedTuple):
+@final
+class Reply:  # noqa: PLW1641 - its results cannot be hashed
     """One answer to a request, or one page of it when the results are large.
 
     `results` belong at `start` onwards; the request is answered once `is_last` has come. `leader`
@@ -195,16 +199,50 @@ class Reply(NamedTuple):
     the batch, in units of 0.1 µs. Zeros at the end may be missing.
     """
 
-    ticket: int
-    attempt: int
-    status: ReplyStatus
-    start: int
-    results: list[Any]
-    is_last: bool
-    leader: int
-    term: int
-    table: bytes = b""
-    times: list[int] | None = None
+    __slots__ = (
+        "attempt", "is_last", "leader", "results", "start", "status", "table", "term", "ticket",
+        "times",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        ticket: int,
+        attempt: int,
+        status: ReplyStatus,
+        start: int,
+        results: list[Any],
+        is_last: bool,
+        leader: int,
+        term: int,
+        table: bytes = b"",
+        times: list[int] | None = None,
+    ) -> None:
+        self.ticket = ticket
+        self.attempt = attempt
+        self.status = status
+        self.start = start
+        self.results = results
+        self.is_last = is_last
+        self.leader = leader
+        self.term = term
+        self.table = table
+        self.times = times
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Reply) and self._fields() == other._fields()
+
+    def __repr__(self) -> str:
+        return f"Reply{tuple(self._fields())}"
+
+    def copy(self) -> "Reply":
+        """Return a reply to change: one that was written may be queued elsewhere."""
+        return Reply(*self._fields())
+
+    def _fields(self) -> list[Any]:
+        return [
+            self.ticket, self.attempt, self.status, self.start, self.results, self.is_last,
+            self.leader, self.term, self.table, self.times,
+        ]  # fmt: skip
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -244,7 +282,8 @@ def encode_request(request: Request) -> list[Any]:
     item = [request.ticket, request.attempt, *request.batch.to_wire(pack_item)]
     if request.left_ms or request.limit is not None:
         item += [request.epoch, request.detour, *(request.confirmation or (0, 0)), request.left_ms]
-        item += request.limit or ()
+        if (limit := request.limit) is not None:
+            item += [limit.reply_bytes, limit.total_bytes, limit.exempt]
     elif request.detour:
         item += [request.epoch, request.detour]
     elif request.confirmation is not None:
@@ -334,7 +373,8 @@ def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
     results, rest = reply.results, None
     count = _first_item_count(results)
     if count < len(results):
-        rest = reply._replace(start=reply.start + count, results=results[count:])
+        rest = reply.copy()
+        rest.start, rest.results = reply.start + count, results[count:]
         results = results[:count]
     item = [
         reply.ticket,
@@ -387,7 +427,7 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
     for number in (ticket, attempt, status, start, leader, term):
         if type(number) is not int or number < 0:
             raise PayloadError("a reply's numbers are integers of at least 0")
-    if status > _STATUS_MAX:
+    if status >= len(_STATUSES):
         raise PayloadError(f"a reply has the unknown status {status}")
     if type(results) is not list or type(is_last) is not bool:
         raise PayloadError("a reply's results are an array, followed by a boolean")
@@ -397,10 +437,8 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         raise PayloadError("a reply about locks has one result: pairs of position and transaction")
     if status == _DELAY and (len(results) != 1 or not _are_numbers(results[0])):
         raise PayloadError("a delay has one result: an array of positions")
-    kind = ReplyStatus(status)
-    fields = (ticket, attempt, kind, start, results, is_last, leader, term, table, times)
-    reply: Reply = new_tuple(Reply, fields)
-    return reply
+    kind = _STATUSES[status]
+    return Reply(ticket, attempt, kind, start, results, is_last, leader, term, table, times)
 
 
 def _are_times(values: object) -> bool:

@@ -50,7 +50,8 @@ from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.leader_lookup import LeaderLookup
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, encode_request
-from rafterd.multiraft.shared import SharedState
+from rafterd.multiraft.routing.waves import BatchSender
+from rafterd.multiraft.shared import SharedCounter, SharedState
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -94,7 +95,7 @@ _REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FUL
 _ENDS_SESSION: Final = (*_REFUSALS, ReplyStatus.EXPIRED, ReplyStatus.LATE)
 
 
-class Router:
+class Router(BatchSender):
     """Routes the commands of one shard. All methods run on the shard's loop."""
 
     def __init__(
@@ -124,11 +125,14 @@ class Router:
         self._shard_counts = shard_counts
         self._shared = shared
         self._counters = shared.counter_words(shard)
+        self._writes = SharedCounter(self._counters, Counter.WRITES_TOTAL)
+        self._reads = SharedCounter(self._counters, Counter.READS_TOTAL)
         self._timeout = RequestTimeout(request_timeout_seconds, now_seconds)
         self._now_seconds = now_seconds
         self.scheduler = scheduler
         self._leaders = LeaderLookup(node, shared)
-        self._routes: dict[int, Route] = {}
+        self._routes: dict[int, Route] = {}  # none is ever removed or replaced
+        self._last_route: Route | None = None
         for group, members in routes.items():
             self.add_group(group, members)
         self._boundary: Boundary = _anywhere
@@ -142,7 +146,7 @@ class Router:
         # Since the last tick, by node and shard: the oldest ticket whose long reply progressed.
         self._arriving: dict[tuple[int, int], int] = {}
         # Random, since replies to the process before a restart may still arrive.
-        self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)
+        BatchSender.__init__(self, random_bits(62))
 
     def add_group(self, group: int, members: tuple[int, ...]) -> None:
         """Start accepting commands for a group. `members` are asked for its leader."""
@@ -177,7 +181,9 @@ class Router:
         position: int,
     ) -> None:
         """Submit one command; its result goes to `slot.replies[position]` later."""
-        route = self._routes[group]
+        route = self._last_route
+        if route is None or route.group != group:  # a lookup costs as much as the rest
+            route = self._last_route = self._routes[group]
         if route.diverted:
             route = route.diverted.get(slot.source, route)
         route.queue.add(command, is_write, slot, position)
@@ -278,9 +284,8 @@ class Router:
         count = len(outbound.slots)
         write_positions = outbound.batch.write_positions
         write_count = count if write_positions is None else len(write_positions)
-        counters = self._counters
-        counters[Counter.WRITES_TOTAL] += write_count
-        counters[Counter.READS_TOTAL] += count - write_count
+        self._writes.add(write_count)
+        self._reads.add(count - write_count)
 
     def _follow_leader(self, route: Route) -> None:
         """Send the waiting batches. If the leader has changed, resend those in flight first."""
@@ -520,7 +525,7 @@ class Router:
             self.newest_answered = ticket
         route = outbound.route
         if route.outstanding[0] is outbound:
-            route.outstanding.popleft()
+            route.outstanding.pop(0)
             if outbound.weight < 1.0:
                 # The others were behind it on the link, where more copies would only delay them.
                 now_seconds = self._now_seconds()
@@ -570,7 +575,7 @@ class Router:
 
     def _new_session(self) -> int:
         """Return a session id that no router has used."""
-        return self._random_bits(63)
+        return self._random_bits(62)  # a larger number is an object in compiled code
 
     # Repetition -------------------------------------------------------------------------------
 

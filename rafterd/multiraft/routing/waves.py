@@ -14,7 +14,9 @@ WAIT_SECONDS_MAX.
 """
 
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 
@@ -22,27 +24,26 @@ WAIT_SECONDS_MAX: Final = 0.005
 """How long commands wait at most for the first answer to the last wave."""
 
 
-class BatchSender(Protocol):
-    """The part of the router that waves use; `Router` implements it."""
+@mypyc_attr(allow_interpreted_subclasses=True)
+class BatchSender:
+    """The part of the router that waves use; `Router` extends it."""
 
-    @property
-    def newest_ticket(self) -> int:
+    def __init__(self, first_ticket: int) -> None:
+        self.newest_ticket = first_ticket
         """The ticket of the batch that was formed last; tickets ascend."""
-
-    @property
-    def newest_awaited(self) -> int:
+        self.newest_awaited = first_ticket
         """The ticket of the newest batch that does more than finish a transaction."""
-
-    @property
-    def newest_answered(self) -> int:
+        self.newest_answered = first_ticket
         """The highest ticket of a batch that was answered or timed out."""
 
     @property
     def has_work(self) -> bool:
         """Whether `form_batches` would look at any group."""
+        raise NotImplementedError
 
     def form_batches(self) -> None:
         """Form batches and send those that can be sent."""
+        raise NotImplementedError
 
 
 class Waves:

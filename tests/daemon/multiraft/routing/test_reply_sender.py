@@ -197,5 +197,7 @@ def test_below_level_7_only_a_node_that_supports_it_gets_execution_times() -> No
     assert bench.router.feature_level < 7
     for level in (6, 7):
         links.levels[2] = level
-        answers.write(REQUEST, _reply(level, [1])._replace(times=[5000]))
+        timed = _reply(level, [1])
+        timed.times = [5000]
+        answers.write(REQUEST, timed)
     assert [bool(reply.times) for *_, reply in links.posted] == [False, True]

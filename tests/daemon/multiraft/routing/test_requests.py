@@ -147,7 +147,9 @@ def test_a_large_reply_is_cut_into_pieces_below_the_limit(shape: str) -> None:
 
 def test_execution_times_follow_the_last_page() -> None:
     large = b"v" * RESULTS_BYTES_PER_ITEM
-    first, last = encode_replies(reply_of([large, large])._replace(times=[3, 4]))
+    reply = reply_of([large, large])
+    reply.times = [3, 4]
+    first, last = encode_replies(reply)
     assert (first[8:], last[8:]) == ([], [b"", [3, 4]])
     assert decode_reply(over_the_wire(last)).times == [3, 4]
     for malformed in (None, 3, [-1], [1.5], [1 << 63]):
@@ -156,7 +158,8 @@ def test_execution_times_follow_the_last_page() -> None:
 
 
 def test_a_partial_reply_stays_partial() -> None:
-    piece = reply_of([1, 2])._replace(start=5, is_last=False)
+    piece = reply_of([1, 2])
+    piece.start, piece.is_last = 5, False
     assert [decode_reply(item) for item in encode_replies(piece)] == [piece]
 
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from rafterd.multiraft.routing.waves import WAIT_SECONDS_MAX, Waves
+from rafterd.multiraft.routing.waves import WAIT_SECONDS_MAX, BatchSender, Waves
 from tests.daemon.fakes import FakeScheduler
 
 
-class FakeRouter:
+class FakeRouter(BatchSender):
     """Forms one batch for each group that waits; the test answers them."""
 
     def __init__(self) -> None:
         self.waiting: list[str] = []
         self.sent: list[list[str]] = []
-        self.newest_ticket = self.newest_answered = self.newest_awaited = 100
+        super().__init__(100)
 
     @property
     def has_work(self) -> bool:
