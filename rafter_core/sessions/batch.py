@@ -25,6 +25,7 @@ from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chun
 from rafter_core.long_unpacking import unpacking
 from rafter_core.newer_data import level_too_high, mark_newer
 from rafter_core.sessions.session import BatchStatus
+from rafter_core.slices import as_list
 
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 20
@@ -270,11 +271,11 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     return list(commands)
 
 
-def pack_payload(timestamp_ms: int, batches: list[Batch], encode: Encode = _encode) -> bytes:
+def pack_payload(timestamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
     """Encode the payload of one entry, at the leader."""
     items: list[int | bytes | LongBytes] = []
     has_long = False
-    for batch in batches:
+    for batch in as_list(batches):
         blob = batch.blob
         has_long = has_long or isinstance(blob, LongBytes)
         items += [batch.session, batch.sequence, batch.acknowledged_below, blob]

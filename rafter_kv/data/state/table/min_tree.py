@@ -12,12 +12,12 @@ class MinTree:
     __slots__ = ("_nodes", "_width", "minimum")
 
     def __init__(self) -> None:
-        self.minimum: i64 = NEVER
+        self.minimum = NEVER
         # Node n has the children 2n and 2n + 1, and the leaves begin at `_width`.
         self._width: i64 = 0
         self._nodes = vec[i64]()
 
-    def get(self, index: i64) -> i64:
+    def get(self, index: i64) -> int:
         """Return the deadline at an index."""
         if index >= self._width:
             return NEVER

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Final
 
-from mypy_extensions import i64
-
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.state.table.min_tree import MinTree
 from rafter_kv.data.state.table.records import (
@@ -183,7 +181,7 @@ class PageTable:
         self.deadlines = MinTree()
         """The earliest deadline of each bucket."""
         self.page = b""
-        self.at: i64 = -1
+        self.at = -1
         self._number = self._index = 0
         # The keys of one bucket with one deadline, in descending order. Valid unless empty.
         self._due: list[bytes] = []

@@ -15,6 +15,7 @@ A record has these fields; integers are little-endian:
 
 Snapshots and slot migrations contain pages from feature level 3 on, so the format must not change.
 Functions take a page and the offset of a record. A deadline of 0 stands for none.
+They return `int`: compared with an `i64`, a number of more than 64 bits would raise an error.
 """
 
 from typing import Final
@@ -68,13 +69,13 @@ def encode(code: int, slot: int, key: bytes, kind: int, data: bytes, deadline_ms
     return record.getvalue()
 
 
-def find(page: bytes, code: i64, key: bytes) -> i64:
+def find(page: bytes, code: i64, key: bytes) -> int:
     """Return the offset of a key's record, or -1."""
     at: i64 = 0
     while at < len(page):
-        if code_at(page, at) == code and key_at(page, at) == key:
+        if i64(read_u16_le(page, at)) == code and key_at(page, at) == key:
             return at
-        at = end_of(page, at)
+        at += _word_at(page, at) & _SIZE_MASK
     return -1
 
 
@@ -83,27 +84,27 @@ def _word_at(page: bytes, at: i64) -> i64:
     return i64(read_u16_le(page, at + 2))
 
 
-def end_of(page: bytes, at: i64) -> i64:
+def end_of(page: bytes, at: i64) -> int:
     """Return the offset of the next record."""
     return at + (_word_at(page, at) & _SIZE_MASK)
 
 
-def code_at(page: bytes, at: i64) -> i64:
+def code_at(page: bytes, at: i64) -> int:
     """Return the hash code."""
     return i64(read_u16_le(page, at))
 
 
-def kind_at(page: bytes, at: i64) -> i64:
+def kind_at(page: bytes, at: i64) -> int:
     """Return the code of the value's type, or ESCAPE."""
     return _word_at(page, at) >> _KIND_SHIFT & 7
 
 
-def slot_at(page: bytes, at: i64) -> i64:
+def slot_at(page: bytes, at: i64) -> int:
     """Return the hash slot."""
     return i64(read_u16_le(page, at + 4))
 
 
-def deadline_at(page: bytes, at: i64) -> i64:
+def deadline_at(page: bytes, at: i64) -> int:
     """Return the deadline, or 0."""
     if _word_at(page, at) < _EXPIRES:
         return 0
@@ -171,8 +172,7 @@ def _escaped_kind(page: bytes, at: int) -> int:
 
 def earliest_ms(page: bytes) -> int:
     """Return the earliest deadline in a page, or NEVER."""
-    at: i64 = 0
-    earliest: i64 = NEVER
+    at, earliest = 0, NEVER
     while at < len(page):
         deadline_ms = deadline_at(page, at)
         if 0 < deadline_ms < earliest:

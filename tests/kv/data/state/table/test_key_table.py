@@ -183,3 +183,14 @@ def test_the_tree_knows_the_minimum_and_where_it_is() -> None:
         tree.set(index, values[index])
         assert tree.minimum == (lowest := min(values))
         assert tree.earliest(3) == [at for at, ms in enumerate(values) if ms == lowest < NEVER][:3]
+
+
+@pytest.mark.parametrize("deadline_ms", [1, 2**32 - 1, 2**32, 2**48 - 1, 2**48, 2**63 - 1, 2**64])
+def test_deadlines_at_the_edges_of_native_integers_are_kept(deadline_ms: int) -> None:
+    table = KeyTable()
+    table.put(b"k", b"old", 5, True)
+    table.put(b"k", b"new", deadline_ms, True)
+    table.put(b"k", b"end", KEEP, True)
+    assert (table.get(b"k"), table.found_ms) == (b"end", deadline_ms)
+    assert table.next_deadline_ms() == deadline_ms
+    assert (table.first_due(deadline_ms - 1), table.first_due(deadline_ms)) == (None, b"k")
