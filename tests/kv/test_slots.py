@@ -38,6 +38,12 @@ def test_only_the_first_tag_is_hashed(key: bytes, hashed: bytes) -> None:
     assert slot_of(key) == slot_of(hashed)
 
 
+@pytest.mark.parametrize("length", [0, 1, 63, 64, 65, 500])
+def test_a_tag_is_found_at_any_place_and_of_any_length(length: int) -> None:
+    padding = b"x" * length
+    assert slot_of(b"%b{t%b}%b" % (padding, padding, padding)) == slot_of(b"t" + padding)
+
+
 def test_an_empty_or_unclosed_hash_tag_is_ignored() -> None:
     assert slot_of(b"{}a") != slot_of(b"{}b")
     assert slot_of(b"{}{a}x") != slot_of(b"a")
