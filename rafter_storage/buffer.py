@@ -196,4 +196,4 @@ def _joined(chunks: list[Buffer], large: list[int]) -> list[Buffer]:
         found += (b"".join(chunks[first_small:position]), chunks[position])
         first_small = position + 1
     found.append(b"".join(chunks[first_small:] if first_small else chunks))
-    return found if all(len(chunk) for chunk in found) else [chunk for chunk in found if chunk]
+    return [chunk for chunk in found if chunk]

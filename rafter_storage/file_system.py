@@ -256,7 +256,10 @@ def replace_file(files: FileSystem, path: Path, temporary: Path, data: bytes) ->
 
 def total_bytes(buffers: list[Buffer]) -> int:
     """Return the sum of the lengths of some buffers."""
-    return sum(len(buffer) for buffer in buffers)
+    total = 0
+    for buffer in buffers:
+        total += len(buffer)
+    return total
 
 
 def write_exactly(

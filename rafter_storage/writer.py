@@ -10,7 +10,6 @@ import errno
 import os
 import time
 from pathlib import Path
-from typing import Final
 
 from rafter_storage.buffer import FragmentedBuffer
 from rafter_storage.errors import DiskFull, Poisoned, StorageError
@@ -24,7 +23,6 @@ DIRECT_FLAGS = O_DIRECT | os.O_DSYNC
 UNSYNCED_BYTES_MAX = 1 << 20
 """How much may be written without a sync: this much is kept in memory."""
 
-_perf_counter: Final = time.perf_counter
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
@@ -115,9 +113,9 @@ class SegmentWriter:
         self.check()
         # A call that writes and syncs makes its own bytes durable, and no others.
         if not (self.is_direct or self._has_unsynced or self._takes_synced_writes is False):
-            started = _perf_counter()
+            started = time.perf_counter()
             if self._write_at_once(buffer, offset):
-                return _perf_counter() - started
+                return time.perf_counter() - started
         self._write(buffer, offset)
         return self.sync()
 
@@ -145,7 +143,7 @@ class SegmentWriter:
         self.check()
         if self.is_direct:
             return 0.0
-        started = _perf_counter()
+        started = time.perf_counter()
         try:
             if self._must_rewrite:
                 for offset, buffers in self._unsynced:
@@ -157,7 +155,7 @@ class SegmentWriter:
         if self._unsynced:
             self._unsynced.clear()
             self._unsynced_bytes = 0
-        return _perf_counter() - started
+        return time.perf_counter() - started
 
     def roll(self, number: int, header: SegmentHeader, spare: Path | None) -> float:
         """Sync the current segment and switch to a new one, for job `number`.

@@ -117,7 +117,8 @@ class SimLoop(asyncio.AbstractEventLoop):
             due = self.clock.world_seconds(self._timers[0][0])
         else:
             return
-        due = max(due, self._free_at, self._paused_until, self.world.now)
+        for earliest in self._free_at, self._paused_until, self.world.now:
+            due = earliest if earliest > due else due  # noqa: FURB136 - max() is slower
         if due != self._next_turn:
             self._generation += 1
             self._next_turn = due
@@ -172,7 +173,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         if not self.is_dead:
             is_first = not self._ready
             self._ready.append(handle)
-            if is_first:
+            if is_first and not self._is_in_turn:
                 self._plan()
         return handle
 

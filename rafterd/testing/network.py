@@ -132,7 +132,8 @@ class SimTransport(asyncio.Transport):
         if not self._out:
             self.loop.unsent.append(self)
         self._out += data
-        self._mind_the_mark()
+        if self._is_writing_paused or len(self._out) > self._high:
+            self._mind_the_mark()
 
     def writelines(self, list_of_data: Any) -> None:
         """Send several pieces at the end of the turn."""
@@ -201,7 +202,8 @@ class SimTransport(asyncio.Transport):
             del self._out[: len(data)]
             self._on_the_way += len(data)
             self.network.send(self, data)
-        self._mind_the_mark()
+        if self._is_writing_paused or self._out:
+            self._mind_the_mark()
         self._end_when_sent()
 
     def _end_when_sent(self) -> None:
@@ -219,7 +221,7 @@ class SimTransport(asyncio.Transport):
             self.flush()
 
     def _mind_the_mark(self) -> None:
-        if self._is_closing or self.protocol is None or not (self._out or self._is_writing_paused):
+        if self._is_closing or self.protocol is None:
             return
         if not self._is_writing_paused and len(self._out) > self._high:
             self._is_writing_paused = True
