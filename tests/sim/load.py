@@ -12,15 +12,19 @@ from tests.sim.plans import CLIENT_PORT
 
 GAVE_UP = "gave up"
 # The loop lets the script's fiber look at the clock.
-SCRIPT = b"""redis.call('EXISTS', unpack(KEYS)) local parts = math.max(1, math.floor(ARGV[1] * 25))
+SCRIPT = b"""redis.call('EXISTS', unpack(KEYS))
+local parts = math.max(1, math.floor(ARGV[1] * ARGV[2]))
 for part = 1, parts do redis.log(redis.LOG_WARNING, ARGV[1] / parts)
 for i = 1, 8 do redis.call('STRLEN', KEYS[1]) end end return redis.call('INCR', KEYS[1])"""
 
 
-def script(seconds, *keys):
-    """Return a command that takes so long, and increments its first key."""
+def script(seconds, *keys, pauses_per_second=25):
+    """Return a command that takes so long, and increments its first key.
+
+    A real script pauses 100 times a second, which takes longer to simulate.
+    """
     keys = keys or (b"done",)
-    return (b"EVAL", SCRIPT, b"%d" % len(keys), *keys, b"%f" % seconds)
+    return (b"EVAL", SCRIPT, b"%d" % len(keys), *keys, b"%f" % seconds, b"%d" % pauses_per_second)
 
 
 def charge_for_scripts(monkeypatch):

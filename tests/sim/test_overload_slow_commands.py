@@ -32,7 +32,7 @@ def test_long_pipelines_at_several_nodes_wait_for_each_others_slow_scripts():
 def test_a_write_behind_the_slow_batch_of_another_node_is_refused_before_its_timeout(nodes):
     with scripted() as cluster:
         loader, other = (Application(cluster, "client", node=node) for node in nodes)
-        loader.send([script(0.5)] * 14)
+        loader.send([script(0.5, pauses_per_second=100)] * 14)
         let_pass(cluster, 0.2)
         other.send([INCR])
         assert other.finish() == {"BUSY": 1}
