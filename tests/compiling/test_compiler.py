@@ -14,6 +14,7 @@ from tests.compiling.project import COMPILED, ROOT, SOURCES, Project, show
 
 NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}
 NEEDED_BY_NO_COMMAND |= {"features", "release"}  # constants
+NEEDED_BY_NO_COMMAND |= {"newer_data"}  # errors
 NOT_COMPILABLE = {"sessions.outcome"}  # a native class cannot inherit from str
 
 
