@@ -139,7 +139,7 @@ class GroupLogState:
         if write.snapshot is not None:
             hard_state = hard_state._replace(commit=max(hard_state.commit, write.snapshot.index))
             drafts.append(self._begin_reset(write.snapshot, hard_state))
-        entries = as_list(write.entries)
+        entries = as_list(write.entries or ())
         if entries:
             self._check_entries(entries)
             self.begun_last_index = entries[-1].index

@@ -97,6 +97,13 @@ def facts(state: GroupLogState) -> tuple[object, ...]:
     )
 
 
+@pytest.mark.parametrize("nothing", [(), [], None])
+def test_a_vote_is_written_without_entries(nothing) -> None:
+    state, places = written()
+    places.apply(begin(state, nothing, HardState(3, 2, 2)))
+    assert (state.hard_state, state.index.last_index) == (HardState(3, 2, 2), 3)
+
+
 def test_writes_take_effect_when_they_are_applied() -> None:
     state, places = GroupLogState(1, 1 << 20), Places()
     drafts = begin(state, entries(1, 3), HardState(1, 1, 2))
