@@ -9,8 +9,9 @@ callgrind counts the instructions in user space. Servers and clients take turns 
 still, so every run forms the same batches, and counts repeat within about 0.2 % on a busy machine.
 There are 10,000 keys with values of 64 bytes. "50x16" means 50 clients with pipelines of 16.
 
-The kernel, cache misses and snapshots are not counted, and timers only in the idle row; confirm a
-gain with `bench versions`. Compare builds of one kind, with a profile or without, on one Python.
+The kernel, cache misses, snapshots and defragmentation are not counted, and timers only in the idle
+row; confirm a gain with `bench versions`. Compare builds of one kind, with a profile or without, on
+one Python.
 """
 
 from __future__ import annotations

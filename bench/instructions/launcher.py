@@ -23,6 +23,10 @@ def run() -> None:
 
     if not is_compiled():
         sys.exit(f"{build} is not compiled, or has changed since")
+    from rafterd.shard import defragmenter
+
+    # The resident memory includes callgrind's, which a shard would take for waste.
+    vars(defragmenter)["WASTE_BYTES_MIN"] = sys.maxsize
     runpy.run_path(program, run_name="__main__")
 
 
