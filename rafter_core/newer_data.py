@@ -15,9 +15,14 @@ class _NewerData(Exception):
     """A newer version has written the data."""
 
 
-def mark_newer(error: _Error) -> _Error:
-    """Mark an error, and return it. Raise it without `from`, which would replace the mark."""
-    error.__cause__ = _NewerData()
+def mark_newer(error: _Error, *, only_if: bool = True) -> _Error:
+    """Mark an error, and return it.
+
+    Raise it without `from`, which would replace the mark, and not out of a variable, with which
+    its traceback would form a reference cycle.
+    """
+    if only_if:
+        error.__cause__ = _NewerData()
     return error
 
 

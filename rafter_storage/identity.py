@@ -187,11 +187,12 @@ def read_identity(directory: DataDirectory) -> Identity:
         raise IdentityError(f"{path} is damaged: it names no format")
     is_intact = fields.pop("checksum", None) == json_checksum(fields)
     if fields["format"] != IDENTITY_FORMAT:
-        refusal = IdentityError(
+        text = (
             f"{path} has format {fields['format']}, this program reads {IDENTITY_FORMAT}: "
             "start the version of rafterd that wrote it"
         )
-        raise mark_newer(refusal) if is_intact and fields["format"] > IDENTITY_FORMAT else refusal
+        is_newer = is_intact and fields["format"] > IDENTITY_FORMAT
+        raise mark_newer(IdentityError(text), only_if=is_newer)
     if not is_intact:
         raise IdentityError(f"{path} is damaged: its checksum does not match")
     try:

@@ -111,11 +111,11 @@ def decode_header(path: Path, block: Buffer) -> SegmentHeader | None:
     if magic != _MAGIC or header_bytes != HEADER_BYTES:
         return None
     if version != FORMAT_VERSION:
-        refusal = StorageError(
+        text = (
             f"{path} has log format {version}, this program reads format {FORMAT_VERSION}: "
             "start the version of rafterd that wrote it"
         )
-        raise mark_newer(refusal) if version > FORMAT_VERSION else refusal
+        raise mark_newer(StorageError(text), only_if=version > FORMAT_VERSION)
     return SegmentHeader(*numbers)
 
 

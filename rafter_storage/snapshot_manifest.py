@@ -211,10 +211,8 @@ def decode_manifest(data: bytes, group: int | None = None, index: int | None = N
     (checksum,) = _WORD.unpack_from(data, _HEADER.size)
     is_intact = checksum == _checksum(data[: _HEADER.size], body)
     if version != MANIFEST_FORMAT:
-        refusal = InvalidManifest(
-            8, f"the manifest has format {version}, this program reads {MANIFEST_FORMAT}"
-        )
-        raise mark_newer(refusal) if is_intact and version > MANIFEST_FORMAT else refusal
+        text = f"the manifest has format {version}, this program reads {MANIFEST_FORMAT}"
+        raise mark_newer(InvalidManifest(8, text), only_if=is_intact and version > MANIFEST_FORMAT)
     if body_bytes != len(data) - _HEADER_BYTES:
         raise InvalidManifest(
             12, f"the body has {len(data) - _HEADER_BYTES} bytes, the header says {body_bytes}"

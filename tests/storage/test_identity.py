@@ -20,6 +20,7 @@ from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem
 from tests.storage.support import SEGMENT_BYTES
+from tests.support.garbage import raises_without_a_cycle
 
 CONFIGURED: dict[str, Any] = {
     "cluster_name": "demo",
@@ -304,3 +305,9 @@ def test_unreadable_identity_is_a_clear_error() -> None:
     files.fail("pread", 1, errno.EIO)
     with pytest.raises(DataDirectoryError, match=r"cannot read or create the identity .*Input"):
         load(files.base / "n1", files)
+
+
+def test_the_refusal_of_another_format_leaves_no_garbage(tmp_path: Path) -> None:
+    load(tmp_path / "n1")
+    (tmp_path / "n1/identity").write_text('{"format": 3}')
+    assert raises_without_a_cycle(lambda: load(tmp_path / "n1"), "format 3")

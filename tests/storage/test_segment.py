@@ -24,6 +24,7 @@ from rafter_storage.segment import (
     spare_path,
 )
 from tests.storage.support import EIO, ENOSPC, FaultyFiles
+from tests.support.garbage import raises_without_a_cycle
 
 HEADER = SegmentHeader(3, 0xABCDEF, 0x123456, 8192, 1 << 16, 2)
 FIELDS_BYTES = 64
@@ -223,3 +224,10 @@ def test_file_too_large_for_a_segment_is_refused_unread(tmp_path: Path) -> None:
         file.truncate(1 << 33)
     with pytest.raises(StorageError, match="at most 4 GiB"):
         load_segment(RealFileSystem(), tmp_path / "file")
+
+
+def test_the_refusal_of_another_format_leaves_no_garbage() -> None:
+    fields = bytearray(encode_header(HEADER)[:FIELDS_BYTES])
+    struct.pack_into("<I", fields, 8, 3)
+    block = sealed(bytes(fields))
+    assert raises_without_a_cycle(lambda: decode_header(Path("some.log"), block), "format 3")

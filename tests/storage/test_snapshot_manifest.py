@@ -28,6 +28,7 @@ from rafter_storage.snapshot_manifest import (
     name_fault,
 )
 from tests.storage.snapshot_support import GROUP, MEMBERSHIP, manifest_of, snapshot_file
+from tests.support.garbage import raises_without_a_cycle
 
 HEADER_BYTES = 40
 
@@ -266,3 +267,8 @@ def test_altered_bodies_cause_no_crash(changes: list[tuple[int, int]]) -> None:
 def test_arbitrary_bytes_cause_no_crash(data: bytes) -> None:
     with pytest.raises(InvalidManifest):
         decode_manifest(data)
+
+
+def test_the_refusal_of_another_format_leaves_no_garbage() -> None:
+    data = encode_manifest(manifest_of())
+    assert raises_without_a_cycle(lambda: decode_manifest(data[:8] + b"\3" + data[9:]), "format 3")

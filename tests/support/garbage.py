@@ -1,7 +1,8 @@
 """Collects what a test leaves behind while that test still runs."""
 
 import gc
-from collections.abc import Iterator
+import weakref
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from rafter_kv.data.state.keyspace import KeySpace
@@ -39,3 +40,22 @@ def uncollected() -> Iterator[None]:
 def key_spaces() -> int:
     """Count the key spaces that were made within `uncollected`, and are not freed."""
     return sum(type(each) is KeySpace for each in gc.get_objects())
+
+
+def raises_without_a_cycle(call: Callable[[], object], text: str) -> bool:
+    """Return whether a call raises an error with a text, which is freed without a collection."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        try:
+            call()
+        except Exception as error:
+            if text not in str(error):
+                raise
+            raised = weakref.ref(error)
+        else:
+            return False
+        return raised() is None
+    finally:
+        if was_enabled:
+            gc.enable()
