@@ -79,6 +79,8 @@ class _QueueOfHistory(Queue):
         pop, later = self._pops.get(value), self._pops.get(other)
         if pop is None or later is None:
             return False
+        if pop.connection == later.connection:  # a pipeline keeps its order
+            return pop.invoked < later.invoked
         assert pop.completed is not None
         return pop.completed < later.invoked
 

@@ -68,3 +68,18 @@ def test_a_pop_of_unknown_outcome_may_have_taken_a_value_that_nobody_got() -> No
 
 def test_the_search_has_no_opinion_on_pools() -> None:
     assert is_explained(Pool(), step("take", result=b"a", at=1), step("put", b"1", b"b", at=2))
+
+
+def test_pipelined_pops_tell_the_order_of_many_pushes_of_unknown_outcome() -> None:
+    values = [b"%d" % number for number in range(12)]
+    pushes = [
+        Operation(at, "k", "push", (value,), None, at, None, Outcome.UNKNOWN)
+        for at, value in enumerate(values)
+    ]
+    pops = [
+        Operation(99, "k", "pop", (), value, 20 + at, 50, Outcome.OK)
+        for at, value in enumerate(reversed(values))
+    ]
+    last = [step("push", b"last", at=15), step("pop", result=b"last", at=60)]
+    history = History([*pushes, *pops, *last])
+    assert check(history, lambda _key: Queue(), steps_per_key=100_000).is_linearizable
