@@ -20,6 +20,7 @@ import shutil
 import sys
 import sysconfig
 import time
+import tomllib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
@@ -40,10 +41,10 @@ from compiling.toolchain import (
     c_compiler,
     include_options,
     parallel_jobs,
-    read_project,
     run,
 )
 
+MODULE_LIST = Path("compiling", "modules.toml")
 OUTPUT = Path("build", "compiled")
 TRANSLATED = OUTPUT / "c" / "key"
 """The cache key of the sources of the C files, once these are complete."""
@@ -107,9 +108,8 @@ def missing_tool() -> str:
 
 
 def chosen_modules(root: Path) -> dict[str, list[str]]:
-    """Return, of each package, the names of the modules that pyproject.toml wants compiled."""
-    chosen: dict[str, list[str]] = read_project(root)["tool"]["rafter"]["compiled"]
-    return chosen
+    """Return the names of the modules to compile, by package."""
+    return tomllib.loads((root / MODULE_LIST).read_text("utf-8"))
 
 
 def compile_packages(root: Path, say: Say) -> Compiled:

@@ -23,7 +23,9 @@ packages = ["rafter_core", "rafterd"]
 [tool.hatch.build.targets.wheel.hooks.custom]
 path = "compiling/hook.py"
 
-[tool.rafter.compiled]
+[tool.rafter]
+"""
+MODULE_LIST = """\
 rafter_core = ["numbers"]
 rafterd = ["numbers", "sums.numbers"]
 """
@@ -55,6 +57,7 @@ class Project:
             path.write_text(text, "utf-8")
         ignored = shutil.ignore_patterns("__pycache__")
         shutil.copytree(ROOT / "compiling", root / "compiling", ignore=ignored)
+        (root / compiler.MODULE_LIST).write_text(MODULE_LIST, "utf-8")
 
     def compile(self) -> list[str]:
         """Compile, and return the output."""

@@ -23,7 +23,7 @@ def project_with(tmp_path, monkeypatch, training, variable=None):
     monkeypatch.delenv(profiling.VARIABLE, raising=False)
     project = Project(tmp_path)
     (tmp_path / "training.py").write_text(training)
-    (tmp_path / "pyproject.toml").write_text(PYPROJECT + '[tool.rafter]\ntraining = "training"\n')
+    (tmp_path / "pyproject.toml").write_text(PYPROJECT + 'training = "training"\n')
     if reason := profiling.obstacle(tmp_path):
         pytest.skip(reason)
     if variable:
