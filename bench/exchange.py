@@ -20,7 +20,7 @@ from rafter_core import Entry, EntryKind, Message
 from rafter_core.messages import APPEND, APPEND_RESPONSE
 from rafter_transport import Channel, Exchanger, Hello, Limits, Registry
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN
-from rafterd.multiraft.engine.raft_sender import RaftSender, decode_items
+from rafterd.multiraft.engine.raft_sender import RaftSender, decode_item
 
 HOST = "127.0.0.1"
 GROUPS = 16
@@ -122,7 +122,7 @@ class _End:
         await self._done
 
     def _take(self, node: int, _shard: int, items: list[Any]) -> None:
-        for group, message in decode_items(node, items):
+        for group, message in (pair for item in items for pair in decode_item(node, item)):
             if self.answers:
                 answer = Message(
                     kind=APPEND_RESPONSE, to=node, sender=self.node, term=TERM,

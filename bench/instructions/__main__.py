@@ -8,6 +8,7 @@
 callgrind counts the instructions in user space. Servers and clients take turns and the clock stands
 still, so every run forms the same batches, and counts repeat within about 0.2 % on a busy machine.
 There are 10,000 keys with values of 64 bytes. "50x16" means 50 clients with pipelines of 16.
+A job is two scripts, which add and finish it with the 31 commands that BullMQ calls.
 
 The kernel, cache misses, snapshots and defragmentation are not counted, and timers only in the idle
 row; confirm a gain with `bench versions`. Compare builds of one kind, with a profile or without, on

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import compileall
-import random
 import socket
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,7 +13,8 @@ from pathlib import Path
 
 from bench.compare.rafter_members import ONE_LEADER
 from bench.instructions.profiles import Profile, read_profile
-from bench.instructions.rows import KEYS, ROWS, VALUE, Command, Row, Setup, key
+from bench.instructions.rows import KEYS, ROWS, VALUE, Draws, Row, Setup, key
+from bench.instructions.scripts import ADD_JOB, FINISH_JOB, LIMITER, Command
 from bench.instructions.world import CountFailed, World, new_world
 from compiling.finder import PACKAGES
 from compiling.toolchain import parallel_jobs
@@ -22,7 +22,8 @@ from tests.cluster.kit import Cluster
 from tests.support.ports import HOST, free_ports
 
 _HERE = Path(__file__).parent
-_ONLY_RAFTER = (Setup.THREE_NODES, Setup.LIBRARY)
+_CLUSTERS = (Setup.THREE_NODES, Setup.SCRIPTS)
+_ONLY_RAFTER = (*_CLUSTERS, Setup.LIBRARY)
 CONFIG = {"storage": 'sync = "inline"\nsegment_bytes = 16777216'}
 FIRST_BATCHES = 280
 """Writes, and reads, before the first row: numbers up to 256 are cheaper in Python."""
@@ -40,7 +41,7 @@ def count_rafter(build: Path, names: Sequence[str]) -> dict[str, Profile]:
 
 def _count_setup(build: Path, names: Sequence[str], setup: Setup) -> dict[str, Profile]:
     chosen = [name for name in names if ROWS[name].setup is setup]
-    roles = [": leader", ": follower"] if setup is Setup.THREE_NODES else [""]
+    roles = [": leader", ": follower"] if setup in _CLUSTERS else [""]
     with new_world() as world:
         return dict(_count(world, _start_rafter(world, build, setup), chosen, roles))
 
@@ -69,12 +70,16 @@ def _start_rafter(world: World, build: Path, setup: Setup) -> int:
             for _ in range(FIRST_BATCHES):
                 world.exchange({client: _encoded([(b"PROPOSE",)])}, 1)
         return port
-    nodes, groups = (3 if each is setup else 1 for each in (Setup.THREE_NODES, Setup.THREE_GROUPS))
+    nodes, groups = 3 if setup in _CLUSTERS else 1, 3 if setup is Setup.THREE_GROUPS else 1
     cluster = Cluster(world.directory, nodes, groups=groups, extra=CONFIG, extra_of_node=ONE_LEADER)
     for node in cluster:
         program = [str(build / "rafterd" / "__main__.py"), "--config", str(node.config_path)]
         world.start([*python, *program], "epoll_pwait", is_counted=node.node < 3)
     _fill(world, cluster[1].client_port)
+    if setup is Setup.SCRIPTS:
+        loads = [(b"SCRIPT", b"LOAD", source) for source in (ADD_JOB, FINISH_JOB, LIMITER)]
+        with _connections(world, cluster[1].client_port, 1) as (client,):
+            world.exchange({client: _encoded(loads)}, len(loads))
     return cluster[1].client_port
 
 
@@ -98,7 +103,7 @@ def _count(
 ) -> Iterator[tuple[str, Profile]]:
     counted = dict(zip(roles, world.servers, strict=False))
     for name in names:
-        row, rng = ROWS[name], random.Random(1)
+        row, rng = ROWS[name], Draws(1)
         with _connections(world, port, row.clients) as clients:
             _run(world, clients, row, rng)
             for server in counted.values():
@@ -111,11 +116,14 @@ def _count(
                 raise CountFailed(f"{name} waited for a timer or a thread, so it would not repeat")
 
 
-def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: random.Random) -> None:
+def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: Draws) -> None:
     for _ in range(row.rounds):
         requests, commands = {}, []
         for client in clients:
-            commands = [command for _ in range(row.depth) for command in row.operation(rng)]
+            commands = []
+            for _ in range(row.depth):
+                commands += row.operation(rng)
+                rng.number += 1
             requests[client] = _encoded(commands)
         world.exchange(requests, len(commands))
         if row.round_ms:

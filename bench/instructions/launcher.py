@@ -3,6 +3,7 @@
 BUILD is a checkout with build/compiled, or a directory made by `pip install --target`.
 """
 
+import os
 import runpy
 import sys
 from pathlib import Path
@@ -27,7 +28,15 @@ def run() -> None:
 
     # The resident memory includes callgrind's, which a shard would take for waste.
     vars(defragmenter)["WASTE_BYTES_MIN"] = sys.maxsize
+    os.register_at_fork(after_in_child=_stop_ticker)
     runpy.run_path(program, run_name="__main__")
+
+
+def _stop_ticker() -> None:
+    """Keep the thread that interrupts scripts from starting, since it follows the real time."""
+    from rafter_kv.data.lua_runtime import meter
+
+    vars(meter)["_ticker"]._is_wanted = True
 
 
 if __name__ == "__main__":

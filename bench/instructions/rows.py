@@ -7,11 +7,20 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
+from bench.instructions import scripts
+from bench.instructions.scripts import Command
+
 KEYS = 10_000
 VALUE = b"x" * 64
 COLLECTIONS = 100
 MEMBERS = 20
-Command = tuple[bytes, ...]
+WORKERS = 4
+
+
+class Draws(random.Random):
+    """The random numbers of a row, and the number of its next operation."""
+
+    number = 0
 
 
 class Setup(enum.Enum):
@@ -22,13 +31,15 @@ class Setup(enum.Enum):
     """As ONE_GROUP, but with no earlier load to clean up after."""
     THREE_GROUPS = enum.auto()
     THREE_NODES = enum.auto()
+    SCRIPTS = enum.auto()
+    """As THREE_NODES, with the scripts loaded."""
     LIBRARY = enum.auto()
 
 
 class Row(NamedTuple):
     """A load. In each round, each client sends `depth` operations at once."""
 
-    operation: Callable[[random.Random], list[Command]]
+    operation: Callable[[Draws], list[Command]]
     """Returns the commands that count as one."""
     clients: int
     depth: int
@@ -48,54 +59,63 @@ def key(number: int) -> bytes:
     return b"key:%07d" % number
 
 
-def _any_key(rng: random.Random) -> bytes:
+def _any_key(rng: Draws) -> bytes:
     return key(rng.randrange(KEYS))
 
 
-def _set(rng: random.Random) -> list[Command]:
+def _set(rng: Draws) -> list[Command]:
     return [(b"SET", _any_key(rng), VALUE)]
 
 
-def _get(rng: random.Random) -> list[Command]:
+def _get(rng: Draws) -> list[Command]:
     return [(b"GET", _any_key(rng))]
 
 
-def _set_expiring(rng: random.Random) -> list[Command]:
+def _set_expiring(rng: Draws) -> list[Command]:
     seconds = b"%d" % rng.randrange(3600, 7200)  # the clock stands still, but deadlines must move
     return [(b"SET", b"session:%d" % rng.randrange(1000), VALUE, b"EX", seconds)]
 
 
-def _hset(rng: random.Random) -> list[Command]:
+def _hset(rng: Draws) -> list[Command]:
     name = b"hash:%d" % rng.randrange(COLLECTIONS)
     return [(b"HSET", name, b"field:%d" % rng.randrange(MEMBERS), VALUE[:16])]
 
 
-def _zadd(rng: random.Random) -> list[Command]:
+def _zadd(rng: Draws) -> list[Command]:
     name, score = b"ranking:%d" % rng.randrange(COLLECTIONS), b"%d" % rng.randrange(10_000)
     return [(b"ZADD", name, score, b"member:%d" % rng.randrange(MEMBERS))]
 
 
-def _xadd(rng: random.Random) -> list[Command]:
+def _xadd(rng: Draws) -> list[Command]:
     return [(b"XADD", b"stream:%d" % rng.randrange(COLLECTIONS), b"*", b"field", VALUE)]
 
 
-def _mget(rng: random.Random) -> list[Command]:
+def _mget(rng: Draws) -> list[Command]:
     return [(b"MGET", *(_any_key(rng) for _ in range(10)))]
 
 
-def _multi(rng: random.Random) -> list[Command]:
+def _multi(rng: Draws) -> list[Command]:
     counter = b"counter:%d" % rng.randrange(COLLECTIONS)
     return [(b"MULTI",), (b"INCR", counter), *_set(rng), (b"EXEC",)]
 
 
-def _mset(rng: random.Random) -> list[Command]:
+def _mset(rng: Draws) -> list[Command]:
     """Return an MSET whose hash tags lie in the first, second and last third of the slots."""
     number = rng.randrange(KEYS)
     keys = [b"{%b}%d" % (tag, number) for tag in (b"b", b"c", b"a")]
     return [(b"MSET", *(word for name in keys for word in (name, VALUE)))]
 
 
-def _propose(_rng: random.Random) -> list[Command]:
+def _job(rng: Draws) -> list[Command]:
+    """Add a job; complete one that was taken in the round before, and take the next."""
+    return [scripts.add_job(rng.number), scripts.finish_job(rng.number + 1 - WORKERS)]
+
+
+def _limiter(rng: Draws) -> list[Command]:
+    return [scripts.call(scripts.LIMITER, [b"limit:%012d" % rng.randrange(100_000)])]
+
+
+def _propose(_rng: Draws) -> list[Command]:
     return [(b"PROPOSE",)]
 
 
@@ -116,6 +136,8 @@ ROWS = {
     "MSET over 3 groups, 16": Row(_mset, 16, 1, 16, Setup.THREE_GROUPS),
     "3 nodes, SET 1": Row(_set, 1, 1, 100, Setup.THREE_NODES),
     "3 nodes, SET 50x16": Row(_set, 50, 16, 4, Setup.THREE_NODES),
+    "3 nodes, job, 4": Row(_job, WORKERS, 1, 40, Setup.SCRIPTS),
+    "3 nodes, limiter, 64": Row(_limiter, 64, 1, 10, Setup.SCRIPTS),
     "propose 1": Row(_propose, 1, 1, 100, Setup.LIBRARY),
     "propose 100": Row(_propose, 1, 100, 6, Setup.LIBRARY),
 }
