@@ -92,29 +92,44 @@ class FragmentedBuffer:
         if alignment > 1:
             self._pool = FragmentPool(fragments_max=0) if pool is None else pool
         self._fragments: list[mmap.mmap] = []
-        # The joined bytes in order.
+        self._copied_bytes = 0
+        # After the bytes in the fragments come large and joined chunks, and then small ones.
         self._parts: list[Buffer] = []
-        self._parts_bytes = 0
-        # The chunks appended since, and the positions of those to keep by reference.
-        self._pending: list[Buffer] = []
-        self._large: list[int] = []
+        self._small: list[Buffer] = []
         self._is_released = False
 
     def __len__(self) -> int:
         self._check()
-        return self._parts_bytes + total_bytes(self._pending)
+        return self._copied_bytes + total_bytes(self._parts) + total_bytes(self._small)
 
     def append(self, data: Buffer) -> None:
         """Add a chunk at the end, by reference if it is large and the alignment is 1."""
         self._check()
         if len(data) > JOINED_BYTES_MAX:
-            self._large.append(len(self._pending))
-        self._pending.append(data)
+            self.join()
+            self._parts.append(data)
+        else:
+            self._small.append(data)
 
     def extend(self, chunks: Iterable[Buffer]) -> None:
         """Add many chunks in order. All of them are joined, so this is for small chunks."""
         self._check()
-        self._pending += chunks
+        self._small += chunks
+
+    def join(self) -> None:
+        """Join the small chunks now, and not first in `write`."""
+        if self._small:
+            joined = b"".join(self._small)
+            if joined:
+                self._parts.append(joined)
+            self._small = []
+
+    def settle(self) -> None:
+        """Also copy the chunks into fragments now, if there is a pool. May be tried again."""
+        self._check()
+        self.join()
+        if self._pool is not None:
+            self._copy_parts(self._pool)
 
     def buffers(self) -> list[Buffer]:
         """Return the bytes as buffers for `pwritev`, none of them empty.
@@ -122,8 +137,7 @@ class FragmentedBuffer:
         The total length must be a multiple of the alignment. While the list exists, the fragments
         are not reused.
         """
-        self._settle_whole()
-        return self._parts.copy()
+        return self._settled().copy()
 
     def write(
         self, files: FileSystem, descriptor: int, offset: int, *, is_synced: bool = False
@@ -132,14 +146,12 @@ class FragmentedBuffer:
 
         Raises `OSError`.
         """
-        self._settle_whole()
-        write_exactly(files, descriptor, self._parts, offset, is_synced=is_synced)
+        write_exactly(files, descriptor, self._settled(), offset, is_synced=is_synced)
 
     def release(self) -> None:
         """Release the memory after the write. Idempotent."""
         self._is_released = True
-        self._pending.clear()
-        self._parts.clear()
+        self._small = self._parts = []
         while self._fragments and self._pool is not None:
             self._pool.release(self._fragments.pop())
 
@@ -147,31 +159,26 @@ class FragmentedBuffer:
         if self._is_released:
             raise StorageError("a buffer was used after it had been released")
 
-    def settle(self) -> None:
-        """Join or copy the appended chunks now, and not first in `write`. May be tried again."""
-        self._check()
-        if not self._pending:
-            return
-        joined = _joined(self._pending, self._large)
-        if self._pool is None:
-            self._parts += joined
-        else:
-            self._copy(joined, self._pool)
-        self._parts_bytes += total_bytes(joined)
-        self._pending.clear()
-        self._large.clear()
-
-    def _settle_whole(self) -> None:
+    def _settled(self) -> list[Buffer]:
+        """Settle the chunks, and return all bytes."""
         self.settle()
-        if self._parts_bytes % self.alignment:
+        pool = self._pool
+        if pool is None:
+            return self._parts
+        if self._copied_bytes % self.alignment:
             raise StorageError(
-                f"{self._parts_bytes} bytes are no multiple of the alignment {self.alignment}"
+                f"{self._copied_bytes} bytes are no multiple of the alignment {self.alignment}"
             )
+        starts = range(0, self._copied_bytes, pool.fragment_bytes)
+        return [
+            memoryview(fragment)[: self._copied_bytes - start]
+            for fragment, start in zip(self._fragments, starts, strict=True)
+        ]
 
-    def _copy(self, chunks: list[Buffer], pool: FragmentPool) -> None:
-        """Append chunks to the fragments."""
-        position = self._parts_bytes
-        for chunk in chunks:
+    def _copy_parts(self, pool: FragmentPool) -> None:
+        """Move the parts to the end of the fragments."""
+        position = self._copied_bytes
+        for chunk in self._parts:
             source = memoryview(chunk)
             while source:
                 number, start = divmod(position, pool.fragment_bytes)
@@ -181,19 +188,4 @@ class FragmentedBuffer:
                 self._fragments[number][start : start + copied] = source[:copied]
                 position += copied
                 source = source[copied:]
-        starts = range(0, position, pool.fragment_bytes)
-        self._parts = [
-            memoryview(fragment)[: position - start]
-            for fragment, start in zip(self._fragments, starts, strict=True)
-        ]
-
-
-def _joined(chunks: list[Buffer], large: list[int]) -> list[Buffer]:
-    """Join all chunks except those at the positions `large`; leave out empty ones."""
-    found: list[Buffer] = []
-    first_small = 0
-    for position in large:
-        found += (b"".join(chunks[first_small:position]), chunks[position])
-        first_small = position + 1
-    found.append(b"".join(chunks[first_small:] if first_small else chunks))
-    return [chunk for chunk in found if chunk]
+        self._copied_bytes, self._parts = position, []

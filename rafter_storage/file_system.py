@@ -275,34 +275,35 @@ def write_exactly(
     Normally this is one system call. The bytes are durable after a sync, or on return if
     `is_synced`: then each call is `write_synced`.
     """
-    pending = list(buffers)
+    pending = buffers if isinstance(buffers, list) else [*buffers]
     while pending:
-        chunk = pending[:_BUFFERS_MAX]
+        chunk = pending if len(pending) <= _BUFFERS_MAX else pending[:_BUFFERS_MAX]
         expected = total_bytes(chunk)
         if is_synced:
             written = files.write_synced(descriptor, chunk, offset)
         else:
             written = files.pwritev(descriptor, chunk, offset)
         if written == expected:
-            if len(chunk) == len(pending):
+            if chunk is pending:
                 return
-            del pending[:_BUFFERS_MAX]
+            pending = pending[_BUFFERS_MAX:]
         elif written > 0:
-            _drop_written(pending, written)
+            pending = _unwritten(pending, written)
         else:
             raise OSError(f"wrote {written} of {expected} bytes at offset {offset}")
         offset += written
 
 
-def _drop_written(pending: list[Buffer], written: int) -> None:
-    """Remove the first `written` bytes from the list `pending`."""
+def _unwritten(pending: list[Buffer], written: int) -> list[Buffer]:
+    """Return the buffers without their first `written` bytes."""
     whole = 0
     while whole < len(pending) and written >= len(pending[whole]):
         written -= len(pending[whole])
         whole += 1
-    del pending[:whole]
+    rest = pending[whole:]
     if written:
-        pending[0] = memoryview(pending[0])[written:]
+        rest[0] = memoryview(rest[0])[written:]
+    return rest
 
 
 def read_exactly(files: FileSystem, descriptor: int, length: int, offset: int) -> bytes:

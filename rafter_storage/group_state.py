@@ -45,6 +45,10 @@ class GroupWrite(NamedTuple):
     snapshot: Snapshot | None = None
 
 
+WriteFields = tuple[int, HardState | None, Sequence[Entry], Snapshot | None]
+"""A `GroupWrite`, or a plain tuple of its fields, which is far cheaper to create."""
+
+
 class GroupChange(NamedTuple):
     """A change of a group's metadata: configuration, snapshot, begin of the log.
 
@@ -125,7 +129,7 @@ class GroupLogState:
 
     # -- beginning writes
 
-    def begin_write(self, write: GroupWrite) -> list[RecordDraft]:
+    def begin_write(self, write: WriteFields) -> list[RecordDraft]:
         """Check a write and return its records, none if it changes nothing.
 
         Raises `InvalidWrite`.
@@ -133,13 +137,14 @@ class GroupLogState:
         self._check_present()
         drafts: list[RecordDraft] = []
         before = self.begun_hard_state
-        hard_state = before if write.hard_state is None else write.hard_state
+        _, changed, appended, snapshot = write
+        hard_state = before if changed is None else changed
         if hard_state is not before:
             _check_vote(self.group, before, hard_state)
-        if write.snapshot is not None:
-            hard_state = hard_state._replace(commit=max(hard_state.commit, write.snapshot.index))
-            drafts.append(self._begin_reset(write.snapshot, hard_state))
-        entries = as_list(write.entries or ())
+        if snapshot is not None:
+            hard_state = hard_state._replace(commit=max(hard_state.commit, snapshot.index))
+            drafts.append(self._begin_reset(snapshot, hard_state))
+        entries = as_list(appended or ())
         if entries:
             self._check_entries(entries)
             self.begun_last_index = entries[-1].index
@@ -157,7 +162,7 @@ class GroupLogState:
                 drafts.append(
                     RecordDraft(RecordKind.ENTRIES, self, recorded, entries_range, body, run)
                 )
-        elif hard_state != before and write.snapshot is None:
+        elif hard_state != before and snapshot is None:
             drafts.append(RecordDraft(RecordKind.ENTRIES, self, hard_state, _NO_ENTRIES, b""))
         return drafts
 

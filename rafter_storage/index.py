@@ -13,7 +13,9 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from typing import NamedTuple
+from typing import Any, Final, NamedTuple
+
+_append: Final[Any] = array.append  # looking a method up costs as much as this one
 
 
 class Slot(NamedTuple):
@@ -52,11 +54,11 @@ class SlotColumns:
         last_indexes = self.last_indexes
         if last_indexes and first_index <= last_indexes[-1]:
             self.truncate(first_index)
-        self.first_indexes.append(first_index)
-        last_indexes.append(last_index)
-        self.terms.append(term)
-        self.offsets.append(offset)
-        self.lengths.append(length)
+        _append(self.first_indexes, first_index)
+        _append(last_indexes, last_index)
+        _append(self.terms, term)
+        _append(self.offsets, offset)
+        _append(self.lengths, length)
 
     def truncate(self, first_index: int) -> None:
         """Remove all entries at `first_index` and above."""
@@ -114,12 +116,12 @@ class GroupIndex:
         """Add a record's entries, replacing those from `first_index` on."""
         if first_index <= self.last_index:
             self.truncate(first_index)
-        self._first_indexes.append(first_index)
-        self._last_indexes.append(last_index)
-        self._terms.append(term)
-        self._sequences.append(sequence)
-        self._offsets.append(offset)
-        self._lengths.append(length)
+        _append(self._first_indexes, first_index)
+        _append(self._last_indexes, last_index)
+        _append(self._terms, term)
+        _append(self._sequences, sequence)
+        _append(self._offsets, offset)
+        _append(self._lengths, length)
         self.last_index = last_index
         self.live_bytes += length
         counts = self.slots_by_sequence

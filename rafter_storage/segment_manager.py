@@ -27,8 +27,8 @@ from rafter_storage.group_state import (
     FoundedGroup,
     GroupChange,
     GroupLogState,
-    GroupWrite,
     RecordDraft,
+    WriteFields,
 )
 from rafter_storage.housekeeping import Housekeeper
 from rafter_storage.log_appender import LogAppender
@@ -317,7 +317,7 @@ class SegmentManager:
 
     def begin(
         self,
-        writes: Sequence[GroupWrite],
+        writes: Sequence[WriteFields],
         changes: Sequence[GroupChange] = (),
         founded: Sequence[FoundedGroup] = (),
         *,
@@ -350,13 +350,14 @@ class SegmentManager:
             for founding in as_list(founded):
                 drafts.append(self._state(founding.group).begin_founding(founding))
             for write in as_list(writes):
-                state = self._groups.get(write.group) or self._state(write.group)
+                group, _, entries, snapshot = write
+                state = self._groups.get(group) or self._state(group)
                 before = state.begun_hard_state
                 drafts += state.begin_write(write)
                 after = state.begun_hard_state
                 if (
-                    write.entries
-                    or write.snapshot is not None
+                    entries
+                    or snapshot is not None
                     or after.term != before.term
                     or after.vote != before.vote
                 ):

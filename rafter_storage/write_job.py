@@ -44,7 +44,6 @@ class WriteJob:
 
     __slots__ = (
         "_buffer",
-        "_chunks",
         "_writer",
         "drafts",
         "end",
@@ -76,8 +75,6 @@ class WriteJob:
         self._buffer = (
             FragmentedBuffer() if pool is None else FragmentedBuffer(DIRECT_BLOCK_BYTES, pool)
         )
-        # Small chunks that follow each other. The buffer takes them all at once.
-        self._chunks: list[bytes] = []
         self.number = number
         self.sequence = sequence
         self.offset = offset
@@ -108,25 +105,16 @@ class WriteJob:
 
     def add(self, prefix: bytes, body: Body, padding: bytes) -> None:
         """Add the bytes of a record at the end."""
-        chunks = self._chunks
-        chunks.append(prefix)
+        buffer = self._buffer
         if isinstance(body, LongBytes) or len(body) > JOINED_BYTES_MAX:
-            self._buffer.extend(chunks)
-            chunks.clear()
-            for chunk in chunks_of(body):
-                self._buffer.append(chunk)
-        elif body:
-            chunks.append(body)
-        if padding:
-            chunks.append(padding)
+            for chunk in (prefix, *chunks_of(body), padding):
+                buffer.append(chunk)
+        else:
+            buffer.extend([prefix, body, padding])
 
     def settle(self) -> None:
         """Join the chunks. Called before `run`, so that the disk need not wait for it."""
-        if self._chunks:
-            self._buffer.extend(self._chunks)
-            self._chunks.clear()
-        if self._buffer.alignment == 1:
-            self._buffer.settle()
+        self._buffer.join()
 
     def run(self) -> None:
         """Write the job's records and, unless only commit indexes changed, sync them.
@@ -146,8 +134,6 @@ class WriteJob:
             self.sync_seconds += writer.roll(self.number, self.roll, self.spare)
             self.syncs += 1
             self.has_rolled = True
-        if self._chunks:
-            self.settle()
         try:
             if self.must_sync:
                 self.sync_seconds += writer.write_synced(self._buffer, self.offset)
