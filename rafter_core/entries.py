@@ -11,12 +11,15 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Final, NamedTuple
 
+from rafter_core.slices import as_list
+
 NO_NODE: Final = 0
 """The id that no node has: "no leader", "no vote"."""
 
 NUMBER_MAX: Final = (1 << 63) - 1
 """Terms, indexes and node ids stay below this, so that each fits a signed 64-bit field on disk."""
 
+_SHORT_NUMBERS: Final = 1 << 61
 _OVERHEAD_BYTES_MAX: Final = 32
 new_tuple: Final = tuple.__new__
 """Converts a tuple to a NamedTuple, for hot paths. The NamedTuple constructor is interpreted,
@@ -55,6 +58,12 @@ class HardState(NamedTuple):
     commit: int = 0
 
 
+def is_number(number: int) -> bool:
+    """Return whether a term, an index or a node ID is in range."""
+    # Compiled code compares slowly with a number of more than 62 bits.
+    return number >= 0 and (number < _SHORT_NUMBERS or number <= NUMBER_MAX)
+
+
 def entry_bytes(entry: Entry) -> int:
     """Return the bytes that an entry counts towards the limits of messages and Readys.
 
@@ -73,10 +82,11 @@ def entry_bytes(entry: Entry) -> int:
 
 def entries_bytes(entries: Sequence[Entry]) -> int:
     """Return the sum of `entry_bytes`; fast when the payloads are of similar size."""
-    if len(entries) == 1:
-        return entry_bytes(entries[0])
     if len(entries) < 4:
-        return sum(map(entry_bytes, entries))
+        size = 0
+        for entry in as_list(entries):
+            size += entry_bytes(entry)
+        return size
     first, last = entries[0], entries[-1]
     lengths = list(map(len, map(_payload_of, entries)))
     length_bytes = _number_bytes(min(lengths))
@@ -97,8 +107,8 @@ def entries_bytes(entries: Sequence[Entry]) -> int:
 def payloads_bytes(entries: Sequence[Entry]) -> int:
     """Return the bytes of all payloads, as windows and `uncommitted_bytes` count them."""
     if len(entries) == 1:
-        return len(entries[0].payload)
-    return sum(map(len, map(_payload_of, entries)))
+        return len(as_list(entries)[0].payload)
+    return sum(map(len, map(_payload_of, entries))) if entries else 0
 
 
 def limit_bytes(entries: list[Entry], bytes_max: int) -> list[Entry]:

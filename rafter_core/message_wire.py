@@ -6,11 +6,9 @@ The item is an array for msgpack, [to, sender, headers, extras, entries]:
   commit, reject hint and body. The body is the number of entries for an APPEND or a PROPOSE, the
   priority for a request for votes, and else 0.
 - `extras` have the fields that few messages use, in the order of the messages: the context if a
-flag
-  says that there is one, and the snapshot of a SNAPSHOT.
+  flag says that there is one, and the snapshot of a SNAPSHOT.
 - `entries` are those of all messages in turn, as [term, kind, payload, ...]. In an APPEND they
-follow
-  its index. In a PROPOSE they have no index yet, and the term is 0.
+  follow its index. In a PROPOSE they have no index yet, and the term is 0.
 
 A node sends the messages of all its groups to another node at once. Numbers of a fixed length need
 no check of their type, and one comparison checks the range of all: this halves the time for
@@ -22,10 +20,10 @@ Decoding checks everything, as in `serializer`: what encoding cannot have writte
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, TypeAlias
 
-from rafter_core.entries import NUMBER_MAX, Entry, EntryKind
+from rafter_core.entries import Entry, EntryKind, is_number
 from rafter_core.errors import DecodeError, InvariantError
 from rafter_core.messages import (
     APPEND,
@@ -64,7 +62,6 @@ _HAS_BODY: Final[tuple[bool, ...]] = tuple(
 )
 """For each kind: whether `_body` is needed for a message without entries, if only to refuse it."""
 _ENTRY_KINDS: Final[tuple[EntryKind, ...]] = tuple(EntryKind)
-_NOTHING: Final = object()
 
 
 # -- encoding
@@ -110,7 +107,7 @@ def messages_to_wire(messages: Sequence[tuple[int, Message]]) -> list[object]:
         except struct.error as error:
             raise InvariantError(f"{message} of group {group}: {error}") from error
         headers.append(header)
-    return [to, sender, b"".join(headers), extras, entry_items(entries)]
+    return [to, sender, b"".join(headers), extras, entry_items(entries) if entries else entries]
 
 
 def _check_entries(message: Message) -> None:
@@ -142,7 +139,7 @@ def messages_from_wire(item: object) -> list[tuple[int, Message]]:
     sender, the term, and the fields that a kind uses.
     """
     to, sender, headers, extra_items, entries = _parts(item)
-    extras = iter(extra_items)
+    extras = extra_items[::-1] if extra_items else extra_items  # taken from the end
     position = 0
     messages: list[tuple[int, Message]] = []
     for at in range(len(headers) // _HEADER_BYTES):
@@ -173,7 +170,7 @@ def messages_from_wire(item: object) -> list[tuple[int, Message]]:
         elif body or kind is SNAPSHOT:
             _set_body(message, body, extras)
         messages.append((group, message))
-    if position != len(entries) or next(extras, _NOTHING) is not _NOTHING:
+    if position != len(entries) or extras:
         raise DecodeError("there is more in an item than its messages have")
     return messages
 
@@ -183,7 +180,7 @@ def _parts(item: object) -> tuple[int, int, bytes, list[Any], list[Any]]:
     if type(item) is not list or len(item) != _PARTS:
         raise DecodeError(f"messages are not an array of {_PARTS} parts")
     to, sender, headers, extras, entries = item
-    if type(to) is not int or type(sender) is not int or not 0 <= (to | sender) <= NUMBER_MAX:
+    if type(to) is not int or type(sender) is not int or not is_number(to | sender):
         raise DecodeError("messages go from no node, or to none")
     if type(headers) is not bytes or not headers or len(headers) % _HEADER_BYTES:
         raise DecodeError(f"the headers of messages are not {_HEADER_BYTES} bytes for each")
@@ -208,19 +205,19 @@ def _too_many_entries(count: int) -> DecodeError:
     return DecodeError(f"a message has {count} entries, more than are left")
 
 
-def _set_flags(message: Message, flags: int, extras: Iterator[object]) -> None:
+def _set_flags(message: Message, flags: int, extras: list[object]) -> None:
     """Decode the flags into a message."""
     if flags > _REJECT | _CONTEXT:
         raise DecodeError(f"the flags of a message are {flags}")
     message.reject = bool(flags & _REJECT)
     if flags & _CONTEXT:
-        context = next(extras, None)
+        context = extras.pop() if extras else None
         if type(context) is not bytes or not context:
             raise DecodeError("the context of a message is missing, empty or not bytes")
         message.context = context
 
 
-def _set_body(message: Message, body: int, extras: Iterator[object]) -> None:
+def _set_body(message: Message, body: int, extras: list[object]) -> None:
     """Decode the body of a message without entries."""
     kind = message.kind
     if kind is VOTE or kind is PRE_VOTE:
@@ -228,7 +225,7 @@ def _set_body(message: Message, body: int, extras: Iterator[object]) -> None:
     elif body:
         raise DecodeError(f"a message of kind {kind.name} has no entries")
     else:
-        message.snapshot = snapshot_from_wire(next(extras, None))
+        message.snapshot = snapshot_from_wire(extras.pop() if extras else None)
 
 
 def _proposals_at(items: list[Any], begin: int, end: int) -> list[Entry]:

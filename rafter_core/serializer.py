@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgpack
 
-from rafter_core.entries import NUMBER_MAX, Entry, EntryKind, new_tuple
+from rafter_core.entries import NUMBER_MAX, Entry, EntryKind, is_number, new_tuple
 from rafter_core.errors import DecodeError, InvariantError
 from rafter_core.membership import MEMBERS_MAX, Membership
 from rafter_core.slices import as_list
@@ -101,7 +101,7 @@ def entries_from_wire(rows: object) -> list[Entry]:
 
 def entries_at(items: list[Any], position: int, end: int, index: int) -> list[Entry]:
     """Return the entries of a message: at [position, end), the first of which has `index`."""
-    if not 1 <= index < NUMBER_MAX - (end - position):
+    if index < 1 or not is_number(index + end - position + 1):
         raise _bad_first_index()
     entries: list[Entry] = []
     last_term = 1
@@ -110,7 +110,7 @@ def entries_at(items: list[Any], position: int, end: int, index: int) -> list[En
         term = items[position]
         kind = items[position + 1]
         payload = items[position + 2]
-        if type(term) is not int or not last_term <= term <= NUMBER_MAX:
+        if type(term) is not int or term < last_term or not is_number(term):
             raise _bad_term(index)
         if type(payload) is not bytes:
             raise _bad_payload(index, payload)

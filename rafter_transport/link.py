@@ -21,6 +21,8 @@ TURN_SECONDS = 0.0005
 SHORT_READ_BYTES: Final = 32 << 10
 """The frames of a read of up to this length are delivered at once."""
 
+_JOINED_BYTES_MAX: Final = 8 << 10
+"""Up to this length, copying a payload behind its header is faster than writing two buffers."""
 _RECORD_BEGINNINGS: Final = (b"\x15\x03", b"\x16\x03")
 """The first bytes of TLS: an alert or a hello. As the length of a frame they exceed any limit."""
 
@@ -189,11 +191,14 @@ class SocketLink:
         if self._is_closing or self._transport is None or self._transport.is_closing():
             return
         tls = self._tls
+        header = frame_header(len(payload))
         if tls is None:
-            # uvloop writes both parts without joining them.
-            self._transport.writelines((frame_header(len(payload)), payload))
+            if len(payload) <= _JOINED_BYTES_MAX:
+                self._transport.write(header + payload)
+            else:
+                self._transport.writelines((header, payload))
         elif tls.is_secure:
-            tls.encrypt(frame_header(len(payload)) + payload)
+            tls.encrypt(header + payload)
             self._transport.write(tls.outgoing())
 
     def close(self) -> None:

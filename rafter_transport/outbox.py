@@ -75,11 +75,11 @@ class Outbox:
             self._pace(channel, packed, [])
             return
         size = len(packed)
-        if (
+        if self._channels and (
             self._frame_bytes >= MESSAGE_BYTES
             or self._frame_bytes + CHANNEL_OVERHEAD_BYTES + size > self._frame_bytes_max
         ):
-            self._finish_frame()
+            self._frames.append(self._take_frame())
         items = self._channels.get(channel)
         if items is None:
             self._channels[channel] = [packed]
@@ -125,7 +125,7 @@ class Outbox:
             self._paced.popleft()
             self._paced_bytes -= size
             return 0
-        self._send([frame])
+        self._send(frame)
         return len(frame)
 
     def flush_all(self) -> None:
@@ -136,24 +136,20 @@ class Outbox:
 
     def flush(self) -> None:
         """Send the items that are not queued behind chunks."""
-        if self._channels:
-            self._finish_frame()
-        frames = self._frames
-        if not frames:
-            return
-        self._frames = []
         self.queued_bytes = 0
-        self._send(frames)
+        if self._frames:
+            frames, self._frames = self._frames, []
+            for frame in frames:
+                self._send(frame)
+        if self._channels:
+            self._send(self._take_frame())
 
-    def _send(self, frames: list[bytes]) -> None:
-        sent_bytes = 0
-        for frame in frames:
-            self.link.send(frame)
-            sent_bytes += HEADER_BYTES + len(frame)
-        self._counters.frames_sent_total += len(frames)
-        self._peer.frames_sent_total += len(frames)
-        self._counters.bytes_sent_total += sent_bytes
-        self._peer.bytes_sent_total += sent_bytes
+    def _send(self, frame: bytes) -> None:
+        self.link.send(frame)
+        self._counters.frames_sent_total += 1
+        self._peer.frames_sent_total += 1
+        self._counters.bytes_sent_total += HEADER_BYTES + len(frame)
+        self._peer.bytes_sent_total += HEADER_BYTES + len(frame)
 
     def clear(self) -> None:
         """Drop everything: the link is lost."""
@@ -164,12 +160,11 @@ class Outbox:
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES
         self.queued_bytes = 0
 
-    def _finish_frame(self) -> None:
-        """Finish the current frame."""
-        if self._channels:
-            self._frames.append(join_payload(self._channels))
-            self._channels = {}
+    def _take_frame(self) -> bytes:
+        """Return the current frame, and begin a new one."""
+        channels, self._channels = self._channels, {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES
+        return join_payload(channels)
 
 
 class NodeOutboxes:

@@ -78,10 +78,7 @@ def unpack(data: bytes, ext_hook: ExtHook = _refuse_ext) -> Any:  # noqa: ANN401
     (arrays since 1.2.4).
     """
     try:
-        return _unpackb(
-            data, strict_map_key=True, object_pairs_hook=_refuse_map, ext_hook=ext_hook,
-            timestamp=1,
-        )  # fmt: skip
+        return _unpackb(data, object_pairs_hook=_refuse_map, ext_hook=ext_hook, timestamp=1)
     except (ValueError, TypeError, RecursionError, MemoryError) as error:
         raise PayloadError(f"undecodable payload: {error or type(error).__name__}") from error
 

@@ -73,7 +73,10 @@ class ClosingTransport(asyncio.Transport):
         return self.has_closed
 
     def writelines(self, list_of_data):
-        self.payloads.append(list_of_data[1])
+        self.write(b"".join(list_of_data))
+
+    def write(self, data):
+        self.payloads.append(data[len(frame_header(0)) :])
 
 
 @every_loop

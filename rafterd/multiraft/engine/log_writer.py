@@ -10,10 +10,9 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from rafter_core import HardState, Ready
-from rafter_core.entries import new_tuple
 from rafter_core.log_event import LogEvent
 from rafter_storage.errors import DiskFull
-from rafter_storage.group_state import GroupChange, GroupWrite
+from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafter_transport.link import drop_traceback
@@ -167,17 +166,9 @@ class LogWriter:
             changes = [each.change for each in self._changes_in_job]
         # A commit index alone is not worth a sync; it rides along with the next record.
         writes = [
-            new_tuple(
-                GroupWrite,
-                (
-                    pending.replica.group,
-                    pending.hard_state,
-                    pending.ready.entries,
-                    pending.ready.snapshot,
-                ),
-            )
-            for pending in waiting
-            if must_be_written(pending.ready)
+            (each.replica.group, each.hard_state, each.ready.entries, each.ready.snapshot)
+            for each in waiting
+            if must_be_written(each.ready)
         ]
         job = self._store.begin(writes, changes)
         # Changes alone would only be written; they are rare, and what follows them must wait.

@@ -5,8 +5,8 @@ unless their entries exceed `MESSAGE_BYTES`.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, Protocol, final
 
 from rafter_core import DecodeError, Message, MessageKind
 from rafter_core.entries import payloads_bytes
@@ -62,6 +62,18 @@ class ShardCounts(Protocol):
         """Return the shard count of `node`, or None if it is not known yet."""
 
 
+@final
+class _Gathered:
+    """The messages of a round with one sender and receiver, which an item has in common."""
+
+    __slots__ = ("pairs", "sender", "to")
+
+    def __init__(self, group: int, first: Message) -> None:
+        self.to = first.to
+        self.sender = first.sender
+        self.pairs: list[GroupMessage] = [(group, first)]
+
+
 class RaftSender:
     """Sends the messages of all groups of a shard. On the shard's loop only.
 
@@ -78,8 +90,7 @@ class RaftSender:
         self._on_snapshot = on_snapshot
         self._links = links
         self._shard_counts = shard_counts
-        # The messages of this round by sender and receiver, which an item has in common.
-        self._gathered: dict[tuple[int, int], list[GroupMessage]] = {}
+        self._gathered: list[_Gathered] = []  # about one for each node: a search beats a dict
 
     def send(self, group: int, messages: list[Message]) -> None:
         """Gather messages of one group; they leave with the next `flush`, as they are then."""
@@ -87,14 +98,21 @@ class RaftSender:
             if message.kind is SNAPSHOT:
                 self._on_snapshot(group, message)
             else:
-                self._gathered.setdefault((message.to, message.sender), []).append((group, message))
+                self._gather(group, message)
+
+    def _gather(self, group: int, message: Message) -> None:
+        for each in self._gathered:
+            if each.to == message.to and each.sender == message.sender:
+                each.pairs.append((group, message))
+                return
+        self._gathered.append(_Gathered(group, message))
 
     def flush(self) -> None:
         """Send all gathered messages and posted items: one frame to each destination."""
         if self._gathered:
-            gathered, self._gathered = self._gathered, {}
-            for (to, _), pairs in gathered.items():
-                self._post_to(node_of(to), pairs)
+            gathered, self._gathered = self._gathered, []
+            for each in gathered:
+                self._post_to(node_of(each.to), each.pairs)
         self._links.flush()
 
     def _post_to(self, node: int, pairs: list[GroupMessage]) -> None:
@@ -134,18 +152,17 @@ def _by_shard(pairs: list[GroupMessage], shards: int) -> Iterable[tuple[int, lis
     return divided.items()
 
 
-def decode_items(node: int, items: Iterable[object]) -> Iterator[GroupMessage]:
-    """Yield the (group, message) pairs of items that `node` sent.
+def decode_item(node: int, item: object) -> list[GroupMessage]:
+    """Return the (group, message) pairs of an item that `node` sent.
 
-    Raises DecodeError at the first item that is malformed, or names another node as the sender.
+    Raises DecodeError if it is malformed, or names another node as the sender.
     """
-    for item in items:
-        pairs = messages_from_wire(item)
-        # The messages of an item have one sender.
-        sender = node_of(pairs[0][1].sender)
-        if sender != node:
-            raise DecodeError(f"node {node} sent a message in the name of {sender}")
-        yield from pairs
+    pairs = messages_from_wire(item)
+    # The messages of an item have one sender.
+    sender = node_of(pairs[0][1].sender)
+    if sender != node:
+        raise DecodeError(f"node {node} sent a message in the name of {sender}")
+    return pairs
 
 
 class Farewells:

@@ -15,7 +15,7 @@ from rafterd.multiraft.engine.raft_sender import (
     GroupMessage,
     JoinMessages,
     RaftSender,
-    decode_items,
+    decode_item,
 )
 
 HEARTBEAT = MessageKind.HEARTBEAT
@@ -50,7 +50,7 @@ class Posted:
         return [
             (node, shard, *pair)
             for node, shard, _, item in self.flushed
-            for pair in decode_items(sender, [item])
+            for pair in decode_item(sender, item)
         ]
 
 
@@ -99,7 +99,7 @@ def test_an_item_ends_once_its_entries_fill_a_message() -> None:
     for group in range(1, 6):
         post.send(group, [message(2), message(2, MessageKind.APPEND, entries=entries)])
     post.flush()
-    groups = [[group for group, _ in decode_items(1, [item])] for *_, item in posted.flushed]
+    groups = [[group for group, _ in decode_item(1, item)] for *_, item in posted.flushed]
     assert groups == [[1, 1, 2, 2], [3, 3, 4, 4], [5, 5]]
 
 
@@ -150,17 +150,9 @@ def test_no_item_has_more_messages_than_its_receiver_takes() -> None:
 
 def test_messages_in_the_name_of_another_node_are_refused() -> None:
     item = messages_to_wire([(2, message(3)), (4, message(3))])
-    assert list(decode_items(1, [item]))
+    assert decode_item(1, item)
     with pytest.raises(DecodeError, match="node 2 sent a message in the name of 1"):
-        list(decode_items(2, [item]))
-
-
-def test_items_before_a_malformed_one_are_processed() -> None:
-    good = messages_to_wire([(2, message(3)), (4, message(3))])
-    heard = decode_items(1, [good, ["nonsense"]])
-    assert [next(heard), next(heard)] == [(2, message(3)), (4, message(3))]
-    with pytest.raises(DecodeError):
-        next(heard)
+        decode_item(2, item)
 
 
 def test_a_snapshot_is_handed_on_and_not_posted() -> None:
