@@ -15,11 +15,10 @@ them.
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Generator, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, final
 
 import msgpack
 
-from rafter_core.entries import new_tuple
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chunks_of, pack_array
 from rafter_core.long_unpacking import unpacking
@@ -31,7 +30,7 @@ WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 20
 """Commands in one batch."""
 COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 17
-_DEFAULT_TRAILER: Final[list[Any]] = [1 << 61, (), 0, 0, (), 0]
+_NO_EXPIRY_MS: Final = 1 << 61
 _TRAILER_TYPES: Final = [int, list, int, int, list, int]
 _unpackb: Final[Any] = msgpack.unpackb
 _CHECKED_AT_ONCE: Final = 16
@@ -40,6 +39,8 @@ _CHECKED_AT_ONCE: Final = 16
 
 Encode = Callable[[object], bytes]
 """A msgpack encoder. Hot paths pass a faster one than the core has."""
+Decode = Callable[[bytes], object]
+"""Likewise a decoder."""
 
 
 def _encode(value: object) -> bytes:
@@ -66,26 +67,36 @@ class PayloadError(Exception):
     """A committed entry cannot be read: a newer format, or a bug. The replica must stop."""
 
 
-class Payload(NamedTuple):
-    """An entry's content; `items` is flat, four fields for each batch, in the order above."""
+@final
+class Payload:
+    """An entry's content, from the checked fields of its payload."""
 
-    timestamp_ms: int
-    items: list[Any]
-    expiry_ms: int
-    """Keys that expire later than this are not removed, since an open transaction sees them."""
-    paused: Sequence[bytes]
-    """Keys that only the entry's commands may change."""
-    level: int
-    """The feature level whose rules apply to the entry, or 0 if that was below 4."""
-    removals: int
-    """How many expired keys the entry may remove; 0 for the fixed number of older levels."""
-    resumed: Sequence[bytes]
-    """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
-    string_bytes_max: int
-    """The length to which its commands may extend a string; 0 for the default of its level."""
+    __slots__ = (
+        "expiry_ms", "items", "level", "paused", "removals", "resumed", "string_bytes_max",
+        "timestamp_ms",
+    )  # fmt: skip
+
+    def __init__(self, fields: list[Any]) -> None:
+        count = len(fields)
+        self.timestamp_ms: int = fields[0]
+        self.items: list[Any] = fields[1]
+        """Four fields for each batch, in the order above."""
+        self.expiry_ms: int = fields[2] if count > 2 else _NO_EXPIRY_MS
+        """Keys that expire later than this are not removed, since an open transaction sees them."""
+        self.paused: Sequence[bytes] = fields[3] if count > 3 else ()
+        """Keys that only the entry's commands may change."""
+        self.level: int = fields[4] if count > 4 else 0
+        """The feature level whose rules apply to the entry, or 0 if that was below 4."""
+        self.removals: int = fields[5] if count > 5 else 0
+        """How many expired keys the entry may remove; 0 for the fixed number of older levels."""
+        self.resumed: Sequence[bytes] = fields[6] if count > 6 else ()
+        """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
+        self.string_bytes_max: int = fields[7] if count > 7 else 0
+        """The length to which its commands may extend a string; 0 for the default of its level."""
 
 
-class BatchOutcome(NamedTuple):
+@final
+class BatchOutcome:  # noqa: PLW1641 - its results cannot be hashed
     """The outcome of one batch.
 
     With RUN and DUPLICATE, and a batch at hand, `results` has one value for each of its
@@ -93,10 +104,23 @@ class BatchOutcome(NamedTuple):
     one that the session keeps: do not change it.
     """
 
-    status: BatchStatus
-    results: list[Any]
-    times: list[int] | None = None
-    """The execution time of each command, if the leader has measured it."""
+    __slots__ = ("results", "status", "times")
+
+    def __init__(
+        self, status: BatchStatus, results: list[Any], times: list[int] | None = None
+    ) -> None:
+        self.status = status
+        self.results = results
+        self.times = times
+        """The execution time of each command, if the leader has measured it."""
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, BatchOutcome) and (
+            (self.status, self.results, self.times) == (other.status, other.results, other.times)
+        )
+
+    def __repr__(self) -> str:
+        return f"BatchOutcome({self.status.name}, {self.results!r}, {self.times})"
 
 
 class Batch:
@@ -326,10 +350,10 @@ def gather_chunks(chunks: list[bytes], items: list[Any]) -> list[Any]:
     return []
 
 
-def unpack_payload(payload: bytes) -> Payload:
+def unpack_payload(payload: bytes, decode: Decode = _unpackb) -> Payload:
     """Read the payload of a committed entry. Raises PayloadError: then the replica must stop."""
     try:
-        decoded = _unpackb(payload)
+        decoded = decode(payload)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
     fields: list[Any] = decoded if type(decoded) is list else []
@@ -343,8 +367,7 @@ def unpack_payload(payload: bytes) -> Payload:
     for at in range(len(fields) - 2):
         if at >= len(_TRAILER_TYPES) or type(fields[2 + at]) is not _TRAILER_TYPES[at]:
             raise PayloadError("an entry has unknown fields after its batches")
-    fields += _DEFAULT_TRAILER[len(fields) - 2 :]
-    return new_tuple(Payload, fields)
+    return Payload(fields)
 
 
 def _interleave(

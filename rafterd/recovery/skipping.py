@@ -168,7 +168,8 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
     """
     payload = _payload_at(log, index)
     try:
-        timestamp_ms, items = unpack_payload(payload)[:2]
+        content = unpack_payload(payload)
+        timestamp_ms, items = content.timestamp_ms, content.items
     except PayloadError:
         return Replacement(b"", [f"{len(payload)} bytes that are not commands"] if payload else [])
     batches: list[Batch] = []

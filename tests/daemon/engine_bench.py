@@ -39,7 +39,7 @@ from rafter_storage.write_job import WriteJob
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import EngineOwner
-from rafterd.multiraft.engine.raft_sender import GroupMessage, JoinMessages, decode_items
+from rafterd.multiraft.engine.raft_sender import GroupMessage, JoinMessages, decode_item
 from rafterd.multiraft.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
 from rafterd.multiraft.shared import SharedState
 from rafterd.multiraft.snapshot.service import Recovered
@@ -157,7 +157,7 @@ class RecordingPost:
         parts: Sequence[GroupMessage],
         join: JoinMessages,
     ) -> bool:
-        for group, message in decode_items(1, [unpack(pack_item(join(parts)))]):
+        for group, message in decode_item(1, unpack(pack_item(join(parts)))):
             self.queued.append(Sent(node, shard, group, message))
         return True
 

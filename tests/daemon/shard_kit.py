@@ -26,7 +26,7 @@ from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.multiraft.counters import CounterId
-from rafterd.multiraft.engine.raft_sender import decode_items
+from rafterd.multiraft.engine.raft_sender import decode_item
 from rafterd.multiraft.routing.requests import Request, encode_request
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.control import ControlMessage, receive_control
@@ -187,7 +187,7 @@ def send_raft(peer: Peer, group: int, message: Message) -> None:
 def raft_kinds(peer: Peer) -> list[MessageKind]:
     """Return the kinds of the raft messages that a peer has had from node 1, in order."""
     items = peer.recorder.of(Channel.RAFT)
-    return [message.kind for _, message in decode_items(1, items)]
+    return [message.kind for item in items for _, message in decode_item(1, item)]
 
 
 class Client:

@@ -9,9 +9,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
+import msgspec
 from mypy_extensions import mypyc_attr
 
-from rafter_core.entries import new_tuple
 from rafter_core.features import EVENT_TIME_LEVEL, NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
 from rafter_core.sessions.batch import (
     Batch,
@@ -94,6 +94,7 @@ REPLY_DROPPED: Final = (
     "together exceed 256 MiB; read less at a time"
 )
 
+_decode: Final = msgspec.msgpack.Decoder().decode
 _OPERATIONS: Final = OPERATIONS
 """Compiled code would look up a name from an interpreted module at each use."""
 _SHORT_BYTES: Final = 1024
@@ -216,7 +217,7 @@ class KeyValueMachine(MachineState):
             return outcomes
         batches = update.context
         assert batches is None or isinstance(batches, list), "an entry's context is its batches"
-        payload = unpack_payload(update.payload)
+        payload = _unpack_payload(update.payload)
         items = self._begin_entry(update.index, payload, batches)
         expiry_ms, removals = min(self._timestamp_ms, payload.expiry_ms), payload.removals
         while self._remove_expired(expiry_ms) and removals > DUE_KEYS_PER_UPDATE_MAX:
@@ -240,7 +241,7 @@ class KeyValueMachine(MachineState):
             else:
                 self._times = None if batch is None or self.slices is None else []
                 results = yield from self._run_batch(session, sequence, batch, blob, is_large)
-                outcomes.append(new_tuple(BatchOutcome, (status, results, self._times)))
+                outcomes.append(BatchOutcome(status, results, self._times))
         self._resume_feeds(outcomes)
         while not self._append_to_feeds():
             yield STEPS_PER_SLICE
@@ -268,9 +269,9 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, index: int, payload: Payload, batches: list[Batch] | None) -> list[Any]:
         """Advance the clock to an entry's timestamp, and return the fields of its batches."""
-        timestamp_ms, items, _, paused, level, _, resumed, string_bytes_max = payload
+        items, level = payload.items, payload.level
         self._entry_level = self._databases.level = level
-        self._databases.string_bytes_max = limit_at(level, string_bytes_max)
+        self._databases.string_bytes_max = limit_at(level, payload.string_bytes_max)
         self.running_batch = self.running_command = 0
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):
@@ -278,12 +279,12 @@ class KeyValueMachine(MachineState):
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
         self._counted = None
         self.scripts.is_heard = batches is not None
-        self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
+        self._timestamp_ms = max(self._timestamp_ms, payload.timestamp_ms)
         if self._watch is not None:
             self._watch.begin_entry(self._databases)
         for keyspace in self._databases.used():
             keyspace.begin_entry(index)
-        self._begin_events(paused, resumed)
+        self._begin_events(payload.paused, payload.resumed)
         return items
 
     def _remove_expired(self, expiry_ms: int) -> bool:
@@ -538,6 +539,14 @@ class KeyValueMachine(MachineState):
                 self.publish(command)
         elif self._watch is not None:
             self._watch.collect(self._databases)
+
+
+def _unpack_payload(payload: bytes) -> Payload:
+    """Do as `unpack_payload`, with a faster decoder. The core names the fault of a bad entry."""
+    try:
+        return unpack_payload(payload, _decode)
+    except (msgspec.DecodeError, RecursionError):
+        return unpack_payload(payload)
 
 
 def _set_plainly(keyspace: KeySpace, command: Arguments, now_ms: int) -> bool:

@@ -188,7 +188,8 @@ def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
     for payload in filter(None, payloads):
         # A log may begin within a large batch, or be that of a later version.
         with suppress(BatchError, PayloadError):
-            timestamp_ms, items = unpack_payload(payload)[:2]
+            content = unpack_payload(payload)
+            timestamp_ms, items = content.timestamp_ms, content.items
             for blob in gather_chunks(chunks, items)[3::4]:
                 for flush in _flushes_in(blob):
                     found.setdefault(flush, timestamp_ms)

@@ -231,7 +231,7 @@ class KvQueue(GroupService):
             if self._scheduler.is_disk_full:
                 self._queue.extendleft(reversed(self._reads.barrier.take()))
             else:
-                self._propose([], [], [], set(), self.now_ms())
+                self._propose_empty()
         super().advance()
 
     def _may_propose(self) -> bool:
@@ -311,7 +311,7 @@ class KvQueue(GroupService):
             and deadline_ms <= self._expiry_ms(self.now_ms())
             and not self._scheduler.is_disk_full
         ):
-            self._propose([], [], [], set(), self.now_ms())
+            self._propose_empty()
 
     def due_ms(self) -> int | None:
         """Return the clock's elapsed time at which the next key is due; None for never."""
@@ -329,7 +329,7 @@ class KvQueue(GroupService):
             return
         may_propose = self._chunks is None and not self._scheduler.is_disk_full
         if may_propose and self.entries.feed_pauses.has_backlog(self.machine.timestamp_ms):
-            self._propose([], [], [], set(), self.now_ms())
+            self._propose_empty()
 
     # Reads --------------------------------------------------------------------------------------
 
@@ -342,6 +342,8 @@ class KvQueue(GroupService):
         """Answer confirmed reads, now or after the read barrier."""
         last_writes = self.pending_writes() if self._scheduler.is_disk_full else None
         self._reads.answer(self, requests, last_writes)
+        if self._reads.barrier.waiting:
+            self._scheduler.mark(self.replica)
 
     def entry_committed(self, timestamp_ms: int) -> None:
         """Run the reads that have waited for this time."""

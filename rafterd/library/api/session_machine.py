@@ -217,7 +217,8 @@ class SessionMachine(ServedMachine):
         self._index = update.index
         if not update.payload:
             return [], [], []
-        timestamp_ms, items = unpack_payload(update.payload)[:2]
+        content = unpack_payload(update.payload)
+        timestamp_ms, items = content.timestamp_ms, content.items
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         self._sessions.evict(self._timestamp_ms)
         if not items and self.verifier is not None:

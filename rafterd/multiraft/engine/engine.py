@@ -59,7 +59,7 @@ from rafterd.multiraft.engine.raft_sender import (
     RaftLinks,
     RaftSender,
     ShardCounts,
-    decode_items,
+    decode_item,
 )
 from rafterd.multiraft.engine.replica import LogPosition, Replica
 from rafterd.multiraft.placement import node_of, shard_of_group
@@ -205,19 +205,22 @@ class Engine(RoundScheduler):
         cancel: Callable[[], object] = timer.cancel
         return cancel
 
-    def receive(self, node: int, shard: int, items: Iterable[Any]) -> None:
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Step raft messages from the shard (node, shard). Malformed ones raise DecodeError."""
-        for group, message in decode_items(node, items):
-            replica = self.replicas.get(group)
-            if replica is None:
-                self._farewells.receive(group, message.kind)
-                continue
-            if message.kind is MessageKind.SNAPSHOT:
-                # Snapshots come by express, with their data; see `SnapshotSender.received`.
-                logger.warning(
-                    LogEvent("bare snapshot ignored", group=group, peer=node, peer_shard=shard)
-                )
-                continue
+        for item in items:
+            for group, message in decode_item(node, item):
+                self._receive(node, shard, group, message)
+
+    def _receive(self, node: int, shard: int, group: int, message: Message) -> None:
+        replica = self.replicas.get(group)
+        if replica is None:
+            self._farewells.receive(group, message.kind)
+        elif message.kind is MessageKind.SNAPSHOT:
+            # Snapshots come by express, with their data; see `SnapshotSender.received`.
+            logger.warning(
+                LogEvent("bare snapshot ignored", group=group, peer=node, peer_shard=shard)
+            )
+        else:
             self.step(replica, message, shard)
 
     def step(self, replica: Replica, message: Message, shard: int) -> None:

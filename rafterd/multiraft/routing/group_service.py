@@ -352,7 +352,7 @@ class GroupService(ReplicaListener):
             return True
         sessions = self._machine.session_count
         for _ in range(0, sessions, EVICTIONS_PER_UPDATE_MAX):
-            self._propose([], [], [], set(), self.now_ms())
+            self._propose_empty()
         return sessions > 0
 
     def read_confirmed(self, context: bytes) -> None:
@@ -487,6 +487,7 @@ class GroupService(ReplicaListener):
         entry = ProposedEntry(self, self._read_rounds, reads, [], [], set())
         if self._append(chunks.payload(now_ms), entry, now_ms):
             chunks.advance()
+            self._scheduler.mark(self.replica)
             self.keep_alive(self._queue[0])
         else:
             self._dropped([*reads, self._queue.popleft()])
@@ -513,12 +514,17 @@ class GroupService(ReplicaListener):
         self._chunks = None
         return True
 
+    def _propose_empty(self) -> None:
+        """Propose an entry that only advances the log's time. It may be called between rounds."""
+        if self._propose([], [], [], set(), self.now_ms()):
+            self._scheduler.mark(self.replica)
+
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
+        """Append an entry to the log. The engine takes it at the end of `advance`."""
         entry.timestamp_ms = now_ms
         entry.size_bytes = len(payload)
         if not self.replica.propose(payload, entry):
             return False
-        self._scheduler.mark(self.replica)
         self._proposals.add(1)
         self.in_flight.append(entry)
         return True
@@ -572,7 +578,8 @@ class GroupService(ReplicaListener):
         round_ = self._read_rounds.pop(number, None)
         if round_ is None:
             return
-        self._scheduler.mark(self.replica)
+        if self._queue:  # reads may wait for a round to end
+            self._scheduler.mark(self.replica)
         requests = round_.requests
         for entry in reversed(round_.entries):
             if entry.is_open and entry.writers:

@@ -170,7 +170,9 @@ def test_the_writes_of_a_script_are_listed_and_the_expiry_limit_stays() -> None:
     payload = pack_payload(9, [Batch(1, 7, 1, 1, [effects])])
     skipped, dropped = skip_last(with_trailer(payload, [5, [b"feed"], 4, 512]))
     assert dropped[0].startswith("the writes of a script: DEL k")
-    assert unpack_payload(skipped)[2:] == (5, [b"feed"], 4, 512, (), 0)
+    kept = unpack_payload(skipped)
+    assert (kept.expiry_ms, kept.paused, kept.level, kept.removals) == (5, [b"feed"], 4, 512)
+    assert (kept.resumed, kept.string_bytes_max) == ((), 0)
 
 
 def test_a_handover_that_the_target_has_committed_and_a_forced_table_are_never_skipped() -> None:

@@ -166,7 +166,8 @@ def test_repeated_positions_are_refused() -> None:
 
 def test_a_payload_carries_the_blobs_as_they_are() -> None:
     batches = [Batch(1, 2, 3, 2, [SET]), Batch(1, 9, 1, 1, [GET, SET], [1])]
-    timestamp_ms, items = unpack_payload(pack_payload(77, batches))[:2]
+    content = unpack_payload(pack_payload(77, batches))
+    timestamp_ms, items = content.timestamp_ms, content.items
     assert timestamp_ms == 77
     assert items == [2, 3, 2, batches[0].blob, 9, 1, 1, batches[1].blob]
 
