@@ -8,9 +8,9 @@ arrive).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, Flag, auto
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
 from rafter_kv.data.growth_rules import GrowthRule
 from rafter_kv.data.state.overlay_view import OverlayView
@@ -157,6 +157,8 @@ class Trait(Flag):
     STREAM_READ = auto()  # ends with keys and one ID per key
     DELETES = auto()
     RENAMES = auto()
+    RESTORES = auto()  # its argument 3 is a payload of DUMP
+    ACROSS_DATABASES = auto()  # may write to a key of another database
     FLUSHES = auto()
     TAKES_VALUE = auto()  # may empty a key while the value lives on, in a reply or another key
     REMOVES = auto()  # only removes data, like those that are NO_OP_IF_ZERO or MULTI_POP
@@ -176,6 +178,33 @@ class Trait(Flag):
     SUBSCRIBES = auto()  # implies WHILE_SUBSCRIBED
     WHILE_SUBSCRIBED = auto()  # allowed on a RESP2 connection that has subscriptions
     UNSUBSCRIBES = auto()
+
+
+@final
+class Plan:
+    """What each execution of a command asks about it, computed once from its declaration."""
+
+    def __init__(self, spec: CommandSpec) -> None:
+        self.first_key, self.last_key, self.key_step = spec.positions
+        is_fixed = spec.find_keys is None
+        self.only_key = self.first_key if is_fixed and self.first_key == self.last_key else 0
+        """The position of its key, if it always has exactly one; otherwise 0."""
+        self.is_keyless = is_fixed and not self.first_key
+        self.is_read_only = "readonly" in spec.flags
+        self.may_grow = "denyoom" in spec.flags
+        self.is_for_scripts = (
+            spec.operation is not None
+            and spec.group != "scripting"
+            and ("noscript" not in spec.flags or spec.blocking is not None)
+        )
+        """Whether it is a data command that scripts may call. Blocking ones return at once."""
+        self.is_of_search = spec.group == "search"
+        self.has_data = Trait.NO_DATA not in spec.traits
+        self.deletes = Trait.DELETES in spec.traits
+        self.restores = Trait.RESTORES in spec.traits
+        self.is_across_databases = Trait.ACROSS_DATABASES in spec.traits
+        self.is_deferrable = Trait.DEFERRABLE in spec.traits
+        self.is_no_op_if_zero = Trait.NO_OP_IF_ZERO in spec.traits
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,20 +255,25 @@ class CommandSpec:
     handler: Callable[[Any, list[bytes]], Result] | None = None  # of a server command
     subcommands: tuple[CommandSpec, ...] = ()
 
+    plan: Plan = field(init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "plan", Plan(self))
+
     @property
     def first_key(self) -> int:
         """The position of the first key, or 0."""
-        return self.positions[0]
+        return self.plan.first_key
 
     @property
     def last_key(self) -> int:
         """The position of the last key; negative positions count from the end."""
-        return self.positions[1]
+        return self.plan.last_key
 
     @property
     def key_step(self) -> int:
         """The distance between keys."""
-        return self.positions[2]
+        return self.plan.key_step
 
     def needed_level(self, arguments: Arguments) -> int:
         """Return the feature level that a command with valid arity needs."""
@@ -251,16 +285,22 @@ class CommandSpec:
 
     def keys(self, arguments: Arguments) -> list[bytes]:
         """Return the keys of a command with valid arity, in order."""
-        first = self.first_key
-        last = self.last_key if self.last_key >= 0 else len(arguments) + self.last_key
-        if first and self.find_keys is None and first == last:
-            return [arguments[first]]
-        return [word_at(arguments, position) for position in self.key_positions(arguments)]
+        plan = self.plan
+        if plan.only_key:
+            return [word_at(arguments, plan.only_key)]
+        if self.find_keys is not None:
+            return [word_at(arguments, position) for position in self.find_keys(arguments)]
+        keys: list[bytes] = []
+        at, end = plan.first_key, self._keys_end(arguments)
+        while at < end:  # compiled, a range with a variable step is an object
+            keys.append(word_at(arguments, at))
+            at += plan.key_step
+        return keys
 
     @property
     def is_keyless(self) -> bool:
         """Whether it names no keys, whatever its arguments are."""
-        return not self.first_key and self.find_keys is None
+        return self.plan.is_keyless
 
     def patterns(self, arguments: Arguments) -> list[bytes]:
         """Return the patterns that stand for further keys."""
@@ -274,5 +314,8 @@ class CommandSpec:
             return self.find_keys(arguments)
         if not self.first_key:
             return ()
-        last = self.last_key if self.last_key >= 0 else len(arguments) + self.last_key
-        return range(self.first_key, last + 1, self.key_step)
+        return range(self.first_key, self._keys_end(arguments), self.key_step)
+
+    def _keys_end(self, arguments: Arguments) -> int:
+        first, last = self.plan.first_key, self.plan.last_key
+        return first and 1 + (last if last >= 0 else len(arguments) + last)

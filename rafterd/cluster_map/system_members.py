@@ -60,7 +60,8 @@ def advance_system_members(
     ]
     by_node = zones_of(state)
     zones = {item: by_node[node_of(item)] for item in staying}
-    best, chosen = _choose(view, staying, zones), _choose(view, available, zones)
+    best = _choose(view, staying, zones)
+    chosen = best if available == staying else _choose(view, available, zones)
     roles: dict[int, str] = {}
     if not gone:
         if joined:

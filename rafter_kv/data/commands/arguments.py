@@ -20,11 +20,17 @@ from rafter_kv.results import (
 INTEGER_MAX: Final = (1 << 63) - 1
 INTEGER_MIN: Final = -(1 << 63)
 
+_NATIVE_END: Final = 1 << 61
 _LENGTH_MAX: Final = 20
 _MINUS: Final = 45
 _ZERO: Final = 48
 
 _UNIT_MILLISECONDS: Final = {b"EX": 1000, b"EXAT": 1000, b"PX": 1, b"PXAT": 1}
+
+
+def is_int64(value: int) -> bool:
+    """Return whether a number fits 64 bits. Compiled code compares only 62 bits natively."""
+    return -_NATIVE_END < value < _NATIVE_END or INTEGER_MIN <= value <= INTEGER_MAX
 
 
 def parse_integer(text: bytes) -> int | None:
@@ -46,7 +52,7 @@ def parse_integer(text: bytes) -> int | None:
         value = (value << 3) + (value << 1) + digit  # mypyc multiplies only small numbers natively
     if first:
         value = -value
-    return value if length < _LENGTH_MAX - 1 or INTEGER_MIN <= value <= INTEGER_MAX else None
+    return value if is_int64(value) else None
 
 
 def require_integer(text: bytes, error: str = NOT_AN_INTEGER) -> int:

@@ -4,7 +4,7 @@ from typing import Final
 
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MIN, is_int64, parse_integer
 from rafter_kv.data.commands.declare import GROW_FAST, data_commands
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
@@ -15,6 +15,7 @@ from rafter_kv.results import (
     NOT_AN_INTEGER,
     Arguments,
     Result,
+    word_at,
 )
 
 command: Final = data_commands(group="string")
@@ -24,7 +25,7 @@ command: Final = data_commands(group="string")
          traits=Trait.SHORT_WRITE)  # fmt: skip
 def incr(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCR key."""
-    return _increment(keyspace, arguments[1], 1, now_ms)
+    return _increment(keyspace, word_at(arguments, 1), 1, now_ms)
 
 
 @command(b"DECR", 2, GROW_FAST, "1.0.0", "Decrements the integer value of a key by one.",
@@ -73,7 +74,7 @@ def _increment(keyspace: KeySpace, key: bytes, amount: int, now_ms: int) -> Resu
     if value is None:
         return NOT_AN_INTEGER
     value += amount
-    if not INTEGER_MIN <= value <= INTEGER_MAX:
+    if not is_int64(value):
         return INCREMENT_OVERFLOW
     keyspace.replace(key, b"%d" % value, b"incrby")
     return value

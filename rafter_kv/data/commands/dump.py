@@ -8,7 +8,7 @@ from typing import Final
 
 from rafter_core.features import ENTRY_RULES_LEVEL, NEWER_PAYLOADS_LEVEL
 from rafter_kv.costs import Incremental
-from rafter_kv.data.command_spec import Access
+from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import AHEAD, has_field_deadlines, shifted
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data.commands.declare import DANGEROUS_TO_KEYS, GROW, READ, VARIES, data_commands
@@ -141,12 +141,12 @@ def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
 
 @command(b"RESTORE", -4, GROW, "2.6.0", "Creates a key from a value serialized by DUMP.",
          _PER_MEMBER, categories=DANGEROUS_TO_KEYS, access=Access.WRITE, shift_times=_shift_times,
-         growth=_Inflates(),
+         growth=_Inflates(), traits=Trait.RESTORES,
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @command(b"RESTORE-ASKING", -4, (*GROW, "asking"), "3.0.0",
          "Alias of RESTORE, sent by MIGRATE in Redis Cluster.", _PER_MEMBER,
          categories=DANGEROUS_TO_KEYS, group="server", access=Access.WRITE,
-         shift_times=_shift_times, growth=_Inflates(),
+         shift_times=_shift_times, growth=_Inflates(), traits=Trait.RESTORES,
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 @incremental
 def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:

@@ -7,7 +7,7 @@ from typing import Final
 
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import shift_argument
-from rafter_kv.data.commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
+from rafter_kv.data.commands.arguments import is_int64, parse_integer
 from rafter_kv.data.commands.declare import READ_FAST, VARIES, WRITE_FAST, data_commands
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
@@ -18,6 +18,7 @@ from rafter_kv.results import (
     Result,
     invalid_expire,
     printable,
+    word_at,
 )
 
 _OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT"})
@@ -38,29 +39,23 @@ command: Final = data_commands(group="generic")
          shift_times=shift_argument(2, b"PXAT"), traits=Trait.SETS_LIFETIME)  # fmt: skip
 def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT key time [NX | XX | GT | LT]."""
-    name, key = arguments[0], arguments[1]
-    options = set()
-    for argument in arguments[3:]:
-        options.add(argument.upper())
-        if argument.upper() not in _OPTIONS:
-            return f"-ERR Unsupported option {printable(argument)}"
-    if b"NX" in options and len(options) > 1:
-        return EXPIRE_NX_CONFLICT
-    if b"GT" in options and b"LT" in options:
-        return EXPIRE_GT_LT_CONFLICT
-    amount = parse_integer(arguments[2])
+    name, key = word_at(arguments, 0), word_at(arguments, 1)
+    options = _parse_options(arguments[3:]) if len(arguments) > 3 else None
+    if isinstance(options, str):
+        return options
+    amount = parse_integer(word_at(arguments, 2))
     if amount is None:
         return NOT_AN_INTEGER
     deadline_ms = amount if name.startswith(b"P") else amount * 1000
-    if not INTEGER_MIN <= deadline_ms <= INTEGER_MAX:
+    if not is_int64(deadline_ms):
         return invalid_expire(name)
     if not name.endswith(b"AT"):
         deadline_ms += now_ms
-    if deadline_ms > INTEGER_MAX:
+    if not is_int64(deadline_ms):
         return invalid_expire(name)
     if keyspace.take(key, now_ms, is_whole=True) is None:
         return 0
-    if options and not _allows(options, keyspace.deadline_ms(key), deadline_ms):
+    if options is not None and not _allows(options, keyspace.deadline_ms(key), deadline_ms):
         return 0
     if deadline_ms <= now_ms:
         keyspace.remove(key)
@@ -99,6 +94,19 @@ def persist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if keyspace.take(arguments[1], now_ms, is_whole=True) is None:
         return 0
     return int(keyspace.clear_deadline(arguments[1]))
+
+
+def _parse_options(words: Arguments) -> set[bytes] | str:
+    options = set()
+    for word in words:
+        options.add(word.upper())
+        if word.upper() not in _OPTIONS:
+            return f"-ERR Unsupported option {printable(word)}"
+    if b"NX" in options and len(options) > 1:
+        return EXPIRE_NX_CONFLICT
+    if b"GT" in options and b"LT" in options:
+        return EXPIRE_GT_LT_CONFLICT
+    return options
 
 
 def _allows(options: set[bytes], current_ms: int | None, deadline_ms: int) -> bool:

@@ -5,11 +5,11 @@ from itertools import chain
 from typing import Final
 
 from rafter_core.features import READ_OPTIONS_LEVEL
+from rafter_core.slices import as_list
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.arguments import (
-    INTEGER_MAX,
-    INTEGER_MIN,
+    is_int64,
     parse_integer,
     random_repeats,
     require_integer,
@@ -74,11 +74,11 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     key = word_at(arguments, 1)
     data = keyspace.take_tiny(key, EMPTY_HASH, now_ms)
     if data is not None and len(arguments) <= _TINY_ARGUMENTS:
-        pairs = [*arguments[2:]]
+        pairs = as_list(arguments)[2:]
         if sum(len(word) for word in pairs) <= TINY_BYTES:
             packed, added = with_fields(data, pairs)
             keyspace.replace(key, packed, b"hset")
-            return OK if arguments[0] == b"HMSET" else added
+            return OK if word_at(arguments, 0) == b"HMSET" else added
     fields = take_hash(keyspace, key, arguments, now_ms)
     if fields is None:
         fields = HashValue()
@@ -88,8 +88,8 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def _put(fields: HashValue, arguments: Arguments, begin: int, end: int) -> int:
     added = 0
     for at in range(begin, end, 2):
-        field = arguments[at]
-        if fields.put(field, arguments[at + 1]):
+        field = word_at(arguments, at)
+        if fields.put(field, word_at(arguments, at + 1)):
             added += 1
         else:
             fields.persist(field)
@@ -204,15 +204,15 @@ def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          traits=Trait.SHORT_WRITE)  # fmt: skip
 def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBY key field increment."""
-    key, field, text = arguments[1:]
-    amount = require_integer(text)
+    key, field = word_at(arguments, 1), word_at(arguments, 2)
+    amount = require_integer(word_at(arguments, 3))
     fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     old = fields.get(field)
     value = 0 if old is None else parse_integer(old)
     if value is None:
         return "-ERR hash value is not an integer"
     value += amount
-    if not INTEGER_MIN <= value <= INTEGER_MAX:
+    if not is_int64(value):
         return INCREMENT_OVERFLOW
     fields.put(field, b"%d" % value)
     keyspace.changed(key, fields, b"hincrby")

@@ -26,7 +26,16 @@ from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import OK, PAIRS, Arguments, CommandError, LongCommand, LongResult, Result
+from rafter_kv.results import (
+    OK,
+    PAIRS,
+    Arguments,
+    CommandError,
+    LongCommand,
+    LongResult,
+    Result,
+    word_at,
+)
 
 REPEATED_MAX: Final = 1 << 20
 """Members that one SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a negative count returns."""
@@ -104,8 +113,8 @@ def _changed(
 ) -> Result:
     is_hset = event == b"hset"  # which does not count the fields that it overwrites
     if count or is_hset:
-        keyspace.changed(arguments[1], value, event)
-    return OK if is_hset and arguments[0] == b"HMSET" else count
+        keyspace.changed(word_at(arguments, 1), value, event)
+    return OK if is_hset and word_at(arguments, 0) == b"HMSET" else count
 
 
 def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:

@@ -58,7 +58,7 @@ def rename(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"MOVE", 3, WRITE_FAST, "1.0.0", "Moves a key to another database.",
-         traits=Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE | Trait.ACROSS_DATABASES)  # fmt: skip
 def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MOVE key db: 1 if moved, 0 if the key is missing or exists in the target database."""
     key = arguments[1]
@@ -77,7 +77,7 @@ def _may_name_database(arguments: Arguments) -> bool:
 
 
 @command(b"COPY", -3, GROW, "6.2.0", "Copies the value of a key to a new key.", PER_BYTE,
-         positions=TWO, access=Access.READ_FIRST,
+         positions=TWO, access=Access.READ_FIRST, traits=Trait.ACROSS_DATABASES,
          growth=Stores(Part.LARGEST, is_elsewhere=_may_name_database))  # fmt: skip
 def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """COPY source destination [DB db] [REPLACE]."""

@@ -3,6 +3,7 @@
 from typing import Final
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
+from rafter_core.slices import as_list
 from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.arguments import require_integer
@@ -36,6 +37,7 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     Result,
+    word_at,
     wrong_arity,
 )
 
@@ -60,7 +62,7 @@ class Addition:
         self.request = b""
         """The ID that follows IDMP; empty for IDMPAUTO."""
         at, end = 2, len(arguments)
-        while at < end and arguments[at] != b"*":
+        while at < end and word_at(arguments, at) != b"*":
             following = self.trimming.take_option(arguments, at)
             if following == at:
                 option = arguments[at].upper()
@@ -102,9 +104,9 @@ def _xadd_level(arguments: Arguments) -> int:
          differs="With `~`, nodes have 100 entries, however long these are.")  # fmt: skip
 def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XADD key [NOMKSTREAM] [IDMP producer id | IDMPAUTO producer] [trimming] id field value ..."""
-    key, options = arguments[1], Addition(arguments, has_new_options(keyspace))
+    key, options = word_at(arguments, 1), Addition(arguments, has_new_options(keyspace))
     trimming, at, end = options.trimming, options.id_at, len(arguments)
-    text = arguments[at] if at < end else b"*"
+    text = word_at(arguments, at) if at < end else b"*"
     ms_text = text[:-2] if text.endswith(b"-*") else b""
     if text != b"*":
         parse_id(ms_text or text)
@@ -120,7 +122,7 @@ def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if not options.is_creating:
             return None
         stream = Stream()
-    fields, request = arguments[at + 1 :], options.request
+    fields, request = as_list(arguments)[at + 1 :], options.request
     if options.producer:
         request = request or request_of(fields)
         known = stream.producers

@@ -372,7 +372,7 @@ class RedisLibrary:
 
     def acl_check_cmd(self, *arguments: LuaValue) -> bool:
         """redis.acl_check_cmd: allow the command, since level 1 scripts have no ACL."""
-        command = to_command(arguments)
+        command = to_command([*arguments])
         if isinstance(command, str):
             raise ScriptError(command)
         if isinstance(self._find(command), str) and command[0].upper() not in _NOT_ALLOWED:
@@ -404,7 +404,7 @@ class RedisLibrary:
         return result
 
     def _execute_now(self, arguments: tuple[LuaValue, ...]) -> Result:
-        command = to_command(arguments)
+        command = to_command([*arguments])
         if isinstance(command, str):
             return command
         found = self._calls.get(command[0])

@@ -40,20 +40,21 @@ class ScriptError(Exception):
 
 
 def to_command(
-    arguments: tuple[LuaValue, ...], bytes_max: int = LEVEL_3_VALUE_BYTES_MAX
+    arguments: list[LuaValue], bytes_max: int = LEVEL_3_VALUE_BYTES_MAX
 ) -> list[bytes] | str:
-    """Convert the arguments of redis.call to a command, or return an error."""
+    """Convert the arguments of redis.call to a command in place and return it, or an error."""
     if not arguments:
         return NO_ARGUMENTS
-    command: list[bytes] = []
-    for argument in arguments:
-        text = argument if isinstance(argument, bytes) else to_text(argument)
-        if text is None:
+    for at in range(len(arguments)):
+        argument: object = arguments[at]
+        if isinstance(argument, bytes):
+            if len(argument) > bytes_max:
+                return STRING_TOO_LONG
+        elif (text := to_text(argument)) is None:
             return WRONG_ARGUMENTS
-        if len(text) > bytes_max:
-            return STRING_TOO_LONG
-        command.append(text)
-    return command
+        else:
+            arguments[at] = text
+    return arguments
 
 
 def to_text(value: LuaValue) -> bytes | None:

@@ -38,6 +38,8 @@ class ReplyReader:
             return scalar(value, self._protocol)
         if isinstance(value, float):
             return scalar(int(value) if abs(value) < 1e19 else value, self._protocol)
+        if isinstance(value, list):  # a short array from `direct_calls`
+            return self._elements(value, depth)
         if type(value) is not TABLE_TYPE:
             return None
         if depth > DEPTH_MAX:
@@ -53,6 +55,9 @@ class ReplyReader:
             while len(items) + 1 in fields:
                 self._meter.spend(1)
                 items.append(fields.pop(len(items) + 1))
+        return self._elements(items, depth)
+
+    def _elements(self, items: list[LuaValue], depth: int) -> Result:
         for index in range(len(items)):
             self._meter.spend(1)
             items[index] = self.read(items[index], depth + 1)

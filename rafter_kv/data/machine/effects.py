@@ -21,6 +21,7 @@ from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
 from rafter_core.sessions.batch import PayloadError
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.costs import Incremental
+from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import call_metered
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases, split_database
@@ -71,7 +72,8 @@ def pack_effects(
 
 def time_of(effects: Arguments) -> int:
     """Return the group time at which effects are replayed."""
-    return int(effects[1])
+    text = word_at(effects, 1)
+    return parse_integer(text) or int(text)  # the former is faster
 
 
 def locked_keys(effects: Arguments) -> list[bytes] | None:
@@ -101,7 +103,7 @@ def replay(
     if sink is not None:
         entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
-        chunk = effects[at]
+        chunk = word_at(effects, at)
         writes: list[Arguments]
         if len(chunk) > LONG_CHUNK_BYTES:
             writes = yield from unpacking([chunk], use_list=True)
@@ -130,7 +132,7 @@ def replay(
     if sink is not None:
         sink.now_ms = entry_ms
     databases.string_bytes_max = entry_bytes_max
-    reply: Any = effects[3]
+    reply: Any = word_at(effects, 3)
     if len(reply) <= WINDOW_BYTES // 2:
         whole: Result = _decode(reply)
         return whole

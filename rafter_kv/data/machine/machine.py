@@ -498,7 +498,7 @@ class KeyValueMachine(MachineState):
                     self._chain_end = min(len(results) + chain_length(marked), len(commands))
                     continue
                 database, command = split_database(marked)
-                keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
+                keyspace, operation = databases.open(database), _OPERATIONS.get(word_at(command, 0))
             if stopwatch is not None:
                 stopwatch.catch_up(len(results))
             try:
@@ -522,7 +522,7 @@ class KeyValueMachine(MachineState):
 
     def _execute_internal(self, marked: Arguments, command: Arguments) -> Result:
         """Execute a command that no client can send."""
-        name = marked[0]
+        name = word_at(marked, 0)
         if name == EFFECTS:
             return run_inline(replay(self._databases, command, self._effect_applied))
         if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
@@ -534,7 +534,7 @@ class KeyValueMachine(MachineState):
         return execute_migration(self._databases, self.holds, command, self._timestamp_ms)
 
     def _effect_applied(self, command: Arguments) -> None:
-        if command[0] in MESSAGES:
+        if word_at(command, 0) in MESSAGES:
             if self.publish is not None and self.scripts.is_heard:
                 self.publish(command)
         elif self._watch is not None:

@@ -70,6 +70,17 @@ def _long_names(packed: bytes) -> list[bytes]:
     return unpack_fields(packed)
 
 
+class _LastNames:
+    """The names that were used last. Asking `lru_cache` costs 3 % of an XADD."""
+
+    def __init__(self) -> None:
+        self.packed = b""
+        self.names: list[bytes] = []
+
+
+_LAST: Final = _LastNames()
+
+
 class EntryChunk:
     """Entries by index, in the order of their IDs. Only the table of its `generation` changes it.
 
@@ -120,7 +131,9 @@ class EntryChunk:
         """The names of most entries, each followed by b"". The list may be shared."""
         packed = self._names
         if len(packed) <= _SHARED_BYTES_MAX:
-            return _shared_names(packed)[1]
+            if packed is not _LAST.packed:
+                _LAST.packed, _LAST.names = packed, _shared_names(packed)[1]
+            return _LAST.names
         return _long_names(packed) if len(packed) <= _CACHED_BYTES_MAX else unpack_fields(packed)
 
     @property

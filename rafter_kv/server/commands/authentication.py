@@ -81,7 +81,7 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
     connection.front_end.login_failed(connection)
     if connection.state.is_stranger:
         return _refuse_later(connection)
-    return _refuse_held(connection) if connection.user.is_restricted else _WRONG_CREDENTIALS
+    return _refuse_held(connection) if connection.is_restricted else _WRONG_CREDENTIALS
 
 
 def _refuse_held(connection: ClientConnection) -> Result:

@@ -187,7 +187,7 @@ def revoked_commands(connection: ClientConnection, queued: list[list[bytes]]) ->
     """Return the errors, by position, of the commands that could no longer be queued."""
     errors: dict[int, str] = {}
     checks_scripts = connection.front_end.feature_level >= EFFECTS_LEVEL
-    for position, command in enumerate(queued if connection.user.is_restricted else ()):
+    for position, command in enumerate(queued if connection.is_restricted else ()):
         is_unchecked_script = command[0] in RUNNING_SCRIPTS and not checks_scripts
         if forbidden := recheck(connection, command, b"multi"):
             errors[position] = _RULES_CHANGED + _REASONS[forbidden.reason]

@@ -83,7 +83,7 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
         groups = connection.groups
         if has_effects and len(groups.groups) == 1:
             # If the group has split meanwhile, this is refused and rerouted as a transaction.
-            run = [RUN, connection.user.packed_rules, spec.name, *command[1:]]
+            run = [RUN, connection.packed_rules, spec.name, *command[1:]]
             groups.submit(groups.groups[0], run, spec.is_write, slot, position)
         elif has_effects and changes_functions(command):
             connection.execute_alone(slot, position, [*command])

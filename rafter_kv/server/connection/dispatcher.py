@@ -395,12 +395,12 @@ def _scatter(
     if spec.routing is Routing.SEARCH:
         submit_search(connection, command, slot, position)
         return 0
-    if connection.user.is_restricted and command[0] in INDEX_POSITIONS:
+    if connection.is_restricted and command[0] in INDEX_POSITIONS:
         connection.execute_alone(slot, position, command)
         return 0
     is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1
     if is_only_group and groups.feature_level >= EFFECTS_LEVEL:
-        submit_run(groups, connection.user, command, slot, position)
+        submit_run(groups, connection.packed_rules, spec, command, slot, position)
         return 0
     return scatter(groups, spec, command, slot, position)
 

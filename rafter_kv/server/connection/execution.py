@@ -91,7 +91,7 @@ def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: boo
     """Execute commands after the earlier ones are answered, and hold the connection meanwhile."""
     hold = connection.hold(WaitReason.COMMAND)
     transaction = Transaction(connection, steps, partial(_end_hold, hold))
-    transaction.user = connection.user.packed_rules
+    transaction.user = connection.packed_rules
     slot = steps[0].slot
     if is_tracked:
         track_transaction(connection, transaction)
@@ -253,7 +253,7 @@ class _Execution(ReplySlot):
         """Complete the record of a transaction; return whether its scripts report their reads."""
         connection, level = self._client, self._client.front_end.feature_level
         if not transaction.is_small:
-            transaction.user = connection.user.packed_rules
+            transaction.user = connection.packed_rules
             names = {*(self.commands or [self.command or b""])}
             if level >= EFFECTS_LEVEL and names & MESSAGES and names & RUNNING_SCRIPTS:
                 # Only the messages that one shard sends stay in order.

@@ -55,7 +55,7 @@ class _PermissionGate(Gate):
     """Refuses forbidden commands. Those behind a login wait, since their user is not known yet."""
 
     def is_active(self, connection: ClientConnection) -> bool:
-        return connection.user.is_restricted
+        return connection.is_restricted
 
     def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
         checked = refuse_forbidden(connection, commands)

@@ -145,7 +145,7 @@ def refuse_forbidden(
     inside a transaction are refused, because they could try many passwords at once.
     """
     user = connection.user
-    if not user.is_restricted:
+    if not connection.is_restricted:
         return len(commands)
     is_transaction = connection.queued is not None
     for position in range(first, len(commands)):

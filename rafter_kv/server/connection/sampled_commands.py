@@ -46,7 +46,7 @@ def sample_command(
     is_ordered = connection.front_end.limits.orders_across_groups
     if is_ordered and not connection.answers_for_shard and len(sample.slots) == 1:
         keys = _first_keys(read, SLOTS_MAX)
-        sample.add(keys, range(len(keys)), False)
+        sample.add(keys, False)
         sample.commands, sample.is_pipeline = 1, len(sample.slots) > 1
     if command[0] in _SEPARABLE and len(sample.slots) > 1:
         # One write turns a pipeline into a two-phase commit.
@@ -95,13 +95,13 @@ def sample_transaction(
 def _sample(commands: Sequence[Arguments], watched: Iterable[tuple[int, bytes]]) -> Sample:
     sample, searches = Sample(), 0
     keys = [key for _, key in islice(watched, KEYS_MAX // 2)]
-    sample.add(keys, range(len(keys)), False)
+    sample.add(keys, False)
     for command in commands[:: 1 + len(commands) // KEYS_MAX]:
         spec = DATA_COMMANDS.get(command[0])
         if spec is not None and spec.routing is Routing.SEARCH:
             sample.add_search()
             searches += 1
         elif spec is not None:
-            sample.add(command, spec.key_positions(command), spec.is_write)
+            sample.add_command(spec, command)
     sample.commands = max(1, len(commands)) + (SEARCH_COMMANDS - 1) * searches
     return sample

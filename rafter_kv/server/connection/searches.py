@@ -105,7 +105,7 @@ class _Search:
         answers = Answers(connection, 1, self._unlocked)
         answers.charge_to(step.slot, step.position)
         transaction = Transaction(connection, [Step(step.database, step.command, answers, 0)])
-        transaction.user = connection.user.packed_rules
+        transaction.user = connection.packed_rules
         connection.front_end.coordinator.submit(transaction)
 
     def _unlocked(self, results: list[Result]) -> None:

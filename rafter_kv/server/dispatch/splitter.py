@@ -16,13 +16,11 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
 from rafter_kv.data.commands.event_scope import as_one_command
-from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.script_requests import RUN, is_logged
 from rafter_kv.results import CommandError, PagedArray, Result, is_error, paginate, wrong_arity
 from rafter_kv.server.dispatch.blocking import block
 from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.server.dispatch.read_only_sort import sort_read_only
-from rafter_kv.server.front_end.acl.user import User
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.server.front_end.patience import ABANDONED
@@ -195,11 +193,16 @@ def scatter(
 
 
 def submit_run(
-    front_end: Groups, user: User, command: list[bytes], slot: ReplySlot, position: int
+    front_end: Groups,
+    packed_rules: bytes,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
 ) -> None:
     """Have the leader of the only group evaluate a scripting command."""
-    run, is_write = [RUN, user.packed_rules, *command], is_logged(DATA_COMMANDS[command[0]])
-    front_end.submit(front_end.groups[0], run, is_write, slot, position)
+    run = [RUN, packed_rules, *command]
+    front_end.submit(front_end.groups[0], run, is_logged(spec), slot, position)
 
 
 def split_small(spec: CommandSpec, command: list[bytes], owners: list[int]) -> Split | None:

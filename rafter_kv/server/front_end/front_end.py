@@ -104,6 +104,7 @@ class ClientConnection(MemoryHolder):
     """
 
     __slots__ = (
+        "_user",
         "blocked",
         "client_id",
         "connected_seconds",
@@ -116,6 +117,7 @@ class ClientConnection(MemoryHolder):
         "groups",
         "has_sent_info",
         "is_killed",
+        "is_restricted",
         "last_name",
         "last_seconds",
         "level_deadline",
@@ -126,7 +128,6 @@ class ClientConnection(MemoryHolder):
         "peer_address",
         "queued",
         "silent_count",
-        "user",
         "watched",
     )
 
@@ -147,7 +148,9 @@ class ClientConnection(MemoryHolder):
         self.database = 0
         self.blocked: KeyWaiter | None = None
         """The blocking command in progress."""
-        self.user = EVERYTHING
+        self._user = EVERYTHING
+        self.is_restricted = False
+        """As its user, whose property is slow to read."""
         self.silent_count = 0
         """How many of the next commands get no reply (CLIENT REPLY): 1, or ALL_COMMANDS."""
         self.queued: QueuedCommands | None = None
@@ -166,6 +169,20 @@ class ClientConnection(MemoryHolder):
         if self.answers_for_shard:
             table = self.front_end.table
             self.listed_slots = slots_of_groups(table, own_groups(self.front_end.cluster_view()))
+
+    @property
+    def user(self) -> User:
+        """Whose permissions its commands have."""
+        return self._user
+
+    @user.setter
+    def user(self, user: User) -> None:
+        self._user, self.is_restricted = user, user.is_restricted
+
+    @property
+    def packed_rules(self) -> bytes:
+        """See `User.packed_rules`."""
+        return self._user.packed_rules if self.is_restricted else b""
 
     @property
     def sink(self) -> CommandSink:

@@ -7,9 +7,10 @@ from typing import Final
 
 from rafter_core.features import LOADED_SCRIPTS_LEVEL
 from rafter_core.sessions.session import item_bytes
-from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
+from rafter_core.slices import as_list
+from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.combining import combined
-from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
+from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data.commands.slot_scan import scan_now
 from rafter_kv.data.commands.sort import has_valid_options
@@ -209,7 +210,7 @@ class Evaluator(ScriptData):
                 return self._manage(command[2:])
             run = ScriptRun(self._environment, self, self.overlay.fiber, word_at(command, 1))
             run.searches = self._searches
-            return run.execute(database, command[2:])
+            return run.execute(database, as_list(command)[2:])
         except (ScriptStopped, CommandError) as error:
             line = error.line
         except _NeedsCoordinator:
@@ -288,9 +289,9 @@ class Evaluator(ScriptData):
 
     def _execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         overlay = self.overlay
-        if self.on_keys is not None and Trait.NO_DATA not in spec.traits:
+        if self.on_keys is not None and spec.plan.has_data:
             self.on_keys(None if spec.is_keyless else spec.keys(command))
-        if spec.name in RESTORING:
+        if spec.plan.restores:
             command, inflation = permitted(command), Inflation(command[3])
             try:
                 overlay.fiber.finish(inflation.measure())

@@ -21,8 +21,8 @@ from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.long_bytes import pack_array
 from rafter_kv.costs import Incremental
 from rafter_kv.data.algorithms.doubles import parse_double
-from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
-from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
+from rafter_kv.data.command_spec import CommandSpec, Routing
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.effects import (
     FLUSH_SCRIPTS,
     LONG_CHUNK_BYTES,
@@ -79,14 +79,8 @@ _LARGE_BYTES: Final = 1 << 20
 """An overlay that has written or added more is freed incrementally."""
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
-_ADDITIONS: Final = names_with(Trait.DEFERRABLE)
-_DELETIONS: Final = names_with(Trait.DELETES)
-_WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
-_REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
-"""Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
 _BEYOND_STRING_LIMIT: Final = (STRING_TOO_LONG, BAD_BIT_OFFSET)
 """Writes with these errors are not recorded: they might succeed under a replica's limit."""
-_ACROSS_DATABASES: Final = frozenset((b"COPY", b"MOVE"))
 _OMITTED_BYTES_MAX: Final = 256 << 10
 """Beyond this size no-ops are recorded: they shadow keys, so write limits must cover them."""
 
@@ -240,12 +234,12 @@ class Overlay:
                 seed = b"%d" % self.random.below(1 << 62)
                 return self.write(database, [SEEDED, seed, *command])
             size_bytes = self._spend_on(command)
-            if spec.name in _DELETIONS and self.events is None and not self.notes_changes:
-                return self._delete(database, command)
+            if spec.plan.deletes and self.events is None and not self.notes_changes:
+                return self._delete(database, spec, command)
             result = self._write_data(self._layer(database), spec, command)
             is_nothing = result is None or (isinstance(result, int) and result == 0)
-            if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
-                self._omittable_bytes -= size_bytes
+            if is_nothing and spec.plan.is_no_op_if_zero and size_bytes <= self._omittable_bytes:
+                self._omittable_bytes -= size_bytes  # it has changed nothing
             elif not (isinstance(result, str) and result in _BEYOND_STRING_LIMIT):
                 self._record(database, command, size_bytes)
             return result
@@ -260,7 +254,7 @@ class Overlay:
         for key in keys:
             is_written = is_written or key in layer.shadowed or key in layer.deferred
         if below is None or is_written or spec.find_patterns is not None:
-            return self._run(layer, keys, command)
+            return self._run(layer, spec, keys, command)
         return self._finished(self.base.read(below, command, self.now_ms))
 
     def peek(self, database: int, key: bytes) -> tuple[Value | None, int | None]:
@@ -277,7 +271,7 @@ class Overlay:
 
     def execute_on_clones(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Run a command on keys in the overlay itself, even a read, and record nothing."""
-        return self._run(self._layer(database), spec.keys(command), command)
+        return self._run(self._layer(database), spec, spec.keys(command), command)
 
     def write(self, database: int, command: Arguments) -> Result:
         """Record and run any command that `rafter_kv.data.machine.effects` can replay."""
@@ -314,15 +308,15 @@ class Overlay:
             self.savepoint()
 
     def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
-        if spec.name in _WITHOUT_DATA:
+        if not spec.plan.has_data:
             return OK
         if spec.is_keyless:
             return self._on_all_keys(layer, spec, command)
-        if spec.name in _ADDITIONS and self._defer(layer, command):
+        if spec.plan.is_deferrable and self._defer(layer, command):
             return 1
-        return self._run(layer, spec.keys(command), command)
+        return self._run(layer, spec, spec.keys(command), command)
 
-    def _delete(self, database: int, command: Arguments) -> int:
+    def _delete(self, database: int, spec: CommandSpec, command: Arguments) -> int:
         """Run DEL or UNLINK without cloning values, and record it for the keys that existed."""
         layer, base, name = self._layer(database), self.base, command[0]
         recorded = [name]
@@ -334,7 +328,9 @@ class Overlay:
             if size_bytes > 0:
                 layer.shadowed[key] = True
                 self.grown_bytes -= size_bytes
-            if size_bytes > 0 or (size_bytes < 0 and self._run(layer, [key], [name, key]) == 1):
+            if size_bytes > 0 or (
+                size_bytes < 0 and self._run(layer, spec, [key], [name, key]) == 1
+            ):
                 recorded.append(key)
             self.fiber.spend(1)
         if len(recorded) > 1:
@@ -343,7 +339,7 @@ class Overlay:
 
     def _defer(self, layer: _Layer, command: Arguments) -> bool:
         """Defer a write if it adds one new member; return whether it was deferred."""
-        key = command[1]
+        key = word_at(command, 1)
         if layer.below is None or key in layer.shadowed or self.notes_changes:
             return False
         member = self.base.new_member(layer.below, command, self.now_ms)
@@ -441,12 +437,13 @@ class Overlay:
                 layer.keyspace.definitions = {**self.base._databases.find(database).definitions}
         return layer
 
-    def _run(self, layer: _Layer, keys: list[bytes], command: Arguments) -> Result:
+    def _run(
+        self, layer: _Layer, spec: CommandSpec, keys: list[bytes], command: Arguments
+    ) -> Result:
         for key in keys:
             if key not in layer.shadowed:
                 self._shadow(layer, key)
-        keyspace = layer.keyspace
-        is_across = word_at(command, 0) in _ACROSS_DATABASES
+        keyspace, is_across = layer.keyspace, spec.plan.is_across_databases
         before_bytes = self._used_bytes() if is_across else keyspace.used_bytes
         result = self._finished(begin_command(keyspace, command, self.now_ms))
         self.grown_bytes += (
@@ -545,8 +542,8 @@ class _View(OverlayView):
 
     def run_own(self, command: Arguments) -> Any:  # noqa: ANN401 - by command
         self.own()
-        keys = DATA_COMMANDS[command[0]].keys(command)
-        return self._overlay.whole(self._overlay._run(self._layer, keys, command))
+        overlay, spec = self._overlay, DATA_COMMANDS[command[0]]
+        return overlay.whole(overlay._run(self._layer, spec, spec.keys(command), command))
 
     def read_below(self, command: Arguments) -> Any:  # noqa: ANN401 - by command
         overlay, below = self._overlay, self._layer.below

@@ -97,15 +97,6 @@ _ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLA
 _SPECS: Final[dict[bytes, CommandSpec]] = {
     name: spec for spec in COMMANDS.values() for name in (spec.name, spec.name.lower())
 }
-_CALLABLE: Final = frozenset(
-    part.name
-    for spec in COMMANDS.values()
-    for part in (spec, *spec.subcommands)
-    if part.operation is not None
-    and part.group != "scripting"
-    and ("noscript" not in part.flags or part.blocking is not None)
-)
-"""The data commands that scripts may call. Blocking ones return at once."""
 
 _MOVES: Final = names_with(Trait.LIST_MOVE | Trait.RENAMES) | {b"SMOVE"}
 """They remove data from their first key, and write to their second."""
@@ -293,13 +284,13 @@ class ScriptRun(ScriptCalls):
         """The free memory that it counts on."""
         return self._heap_bytes + WRITE_COPIES * (self._allowed_bytes - WRITTEN_BYTES_ASSURED)
 
-    def execute(self, database: int, command: Arguments) -> Result:
+    def execute(self, database: int, command: list[bytes]) -> Result:
         """Return the whole reply. On ScriptStopped the caller has to undo the writes."""
         self._database = database
         self._is_read_only = command[0].endswith(b"_RO")
         try:
             program, keys_end = self._find_program(command)
-            keys = [*command[3:keys_end]]
+            keys = command[3:keys_end]
             if program.flags is not None:
                 self._obey(program.flags, keys)
         except CommandError as error:
@@ -310,13 +301,13 @@ class ScriptRun(ScriptCalls):
         running = self._environment.running
         running.append(self)
         try:
-            reply = run_script(program, keys, [*command[keys_end:]], self)
+            reply = run_script(program, keys, command[keys_end:], self)
         finally:
             running.remove(self)
         if self.is_killed:
             raise killed(self._kind)
         if sample is not None:
-            sample.add(keys, range(len(keys)), False)
+            sample.add(keys, False)
             sampler.keep(sample)
         if self._reports_reads:
             read = self._read_keys
@@ -325,7 +316,7 @@ class ScriptRun(ScriptCalls):
             reply = [msgspec.msgpack.encode([self._omitted_count, self._calls]), reply]
         return reply
 
-    def _find_program(self, command: Arguments) -> tuple[Program, int]:
+    def _find_program(self, command: list[bytes]) -> tuple[Program, int]:
         """Return the program and the end of its keys, or raise the error that Redis finds first."""
         name, data = command[0], self._data
         if name.startswith(b"FCALL"):
@@ -367,21 +358,20 @@ class ScriptRun(ScriptCalls):
                 return refusal
         if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
             return self._held_error(spec, command) or _UNKNOWN
-        name = command[0] = spec.name
+        command[0] = spec.name
         if self._is_below_level and self._needs_newer_level(spec, command):
             return self._held_error(spec, command) or SYNTAX_ERROR  # as the replicas would find
         if self._calls is not None:
             self._note_call(self._calls, command)
         try:
-            if name not in _CALLABLE:
+            if not spec.plan.is_for_scripts:
                 return self._call_server(command)
-            keys = spec.keys(command)
             if self._sample is not None:
-                self._sample.add(command, spec.key_positions(command), spec.is_write)
-            if self._read_keys is not None and "readonly" in spec.flags:
-                self._note_reads(self._read_keys, keys)
+                self._sample.add_command(spec, command)
+            if self._read_keys is not None and spec.plan.is_read_only:
+                self._note_reads(self._read_keys, spec.keys(command))
             if spec.is_write:
-                self._admit_write(spec, command, keys)
+                self._admit_write(spec, command)
             if spec.blocking is not None:
                 spec.blocking.timeout_seconds(command)
             result = self._call_data(spec, command)
@@ -389,13 +379,13 @@ class ScriptRun(ScriptCalls):
             return error.line
         if spec.blocking is not None and isinstance(result, list) and result[:1] == [NO_ARRAY]:
             result = None
-        self._progress.note(self._database, spec, command, keys, result)
+        self._progress.note(self._database, spec, command, result)
         return result
 
     def _call_data(self, spec: CommandSpec, command: list[bytes]) -> Result:
         if spec.routing is Routing.SEARCH:
             return self._search(command)
-        if spec.group == "search":
+        if spec.plan.is_of_search:
             return self._data.change_index(self._fiber, self._database, spec, command, self._user)
         return self._data.call(self._database, spec, command)
 
@@ -491,10 +481,10 @@ class ScriptRun(ScriptCalls):
         if len(read) > READ_KEYS_MAX or self._read_bytes > _READ_BYTES_MAX:
             self._read_keys = None
 
-    def _admit_write(self, spec: CommandSpec, command: Arguments, keys: list[bytes]) -> None:
+    def _admit_write(self, spec: CommandSpec, command: Arguments) -> None:
         self._count_write(command)
         # As in Redis, a script that has begun to write may finish.
-        if not self._may_grow and "denyoom" in spec.flags and self._data.is_full(keys):
+        if not self._may_grow and spec.plan.may_grow and self._data.is_full(spec.keys(command)):
             raise CommandError(OUT_OF_MEMORY)
         self._may_grow = True
 
@@ -583,7 +573,7 @@ def _find_spec(command: list[bytes]) -> CommandSpec | str:
     return found
 
 
-def _keys_end(command: Arguments, not_a_number: str) -> int:
+def _keys_end(command: list[bytes], not_a_number: str) -> int:
     count = parse_integer(command[2])
     if count is None:
         raise CommandError(not_a_number)
@@ -620,14 +610,7 @@ class Progress:
         found, self._found = self._found, 0
         return found
 
-    def note(
-        self,
-        database: int,
-        spec: CommandSpec,
-        command: Arguments,
-        keys: list[bytes],
-        result: Result,
-    ) -> None:
+    def note(self, database: int, spec: CommandSpec, command: Arguments, result: Result) -> None:
         """Take in a command that was executed."""
         count = len(result) if isinstance(result, list) else 1
         if self._unnoted and count < _MANY_VALUES:
@@ -635,7 +618,7 @@ class Progress:
             return
         if not self._tables:
             self._tables = [{} for _ in range(_TABLES)]
-        name = spec.name
+        name, keys = spec.name, spec.keys(command)
         if spec.routing in (Routing.CURSOR, Routing.WALK) and isinstance(result, list):
             self._note_keys(database, command, result)
         if self._count > KEYS_MAX or not keys:

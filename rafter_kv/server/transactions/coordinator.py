@@ -76,9 +76,10 @@ class Coordinator:
         """Gives the commands that a source has just submitted to a group an earlier deadline."""
 
     def is_needed(self, command: Arguments) -> bool:
-        front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
+        front_end = self._front_end
         if len(front_end.groups) == 1:
             return False
+        spec = DATA_COMMANDS.get(command[0])
         if spec is None:
             return changes_functions(command)
         return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)

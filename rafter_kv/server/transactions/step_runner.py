@@ -162,7 +162,7 @@ class StepRunner:
         if transaction.messages is not None:
             data.messages = transaction.messages.setdefault(step.position, [])
         try:
-            return run.execute(step.database, step.command)
+            return run.execute(step.database, [*step.command])
         except ScriptStopped as stop:
             self._stopped[step] = stop.line
             raise

@@ -22,6 +22,10 @@ debug.traceback = nil -- or lupa adds one to each error
 -- keep up with long strings.
 collect('setstepmul', 40000)
 
+-- Faster ways to some functions of the host. direct_calls.py adds them later, if it can.
+direct = {}
+local direct = direct
+
 local function load_module(name, ...)
     return loadstring(sources[name], '=[C]')(...)
 end
@@ -273,6 +277,11 @@ local function command_function(raises)
         return value
     end
     return function(...)
+        if direct.call then
+            local value, is_called = direct.call(...)
+            if is_called == nil then return value end
+            if is_called then return take(host.last_result()) end
+        end
         local count = select('#', ...)
         -- Python copies each argument, and each can be as large as the heap.
         if count <= DIRECT_ARGUMENTS_MAX
@@ -307,7 +316,7 @@ load_module('string', common, load_module('patterns', common))
 local math, reset_random = load_module('math', common, host)
 local cjson, reset_cjson = load_module('cjson', common, find_in_c) -- it searches within one token only
 local cmsgpack, bit = load_module('cmsgpack', common), load_module('bit', common)
-reset_cjson = load_module('codecs', host, cjson, reset_cjson, cmsgpack, concat)
+reset_cjson = load_module('codecs', host, direct, cjson, reset_cjson, cmsgpack, concat)
 
 function host.padding(position, size)
     return bit.band(size - bit.band(position, size - 1), size - 1)
@@ -340,11 +349,13 @@ local _, register_all, register_all_again = load_module('functions', globals, re
 
 local entry = {}
 
--- Return one value; or an error text, with the source and the line if they are known.
+-- Return one value, which is nil if the host has it already; or an error text, with the source and
+-- the line if they are known.
 local function finish(ok, value)
     globals.KEYS, globals.ARGV = nil, nil
     if not ok then caught(value) end
     if gcinfo() > KB_MAX then check_memory(0) end
+    if ok and direct.reply and type(value) == 'table' and direct.reply(value) then return nil end
     if ok then return value end
     if type(value) ~= 'table' then return 'ERR ' .. tostring(value), nil, nil end
     return value.err, value.source, value.line

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -11,6 +10,7 @@ from mypy_extensions import i64
 from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
+    from rafter_kv.data.command_spec import CommandSpec
     from rafter_kv.results import Arguments
 
 SAMPLES_MAX: Final = 256
@@ -46,16 +46,29 @@ class Sample:
         self.slots: list[int] = []
         self._keys_left = KEYS_MAX
 
-    def add(self, command: Arguments, positions: Sequence[int], is_write: bool) -> None:
-        """Add a command with keys at these positions."""
+    def add(self, keys: list[bytes], is_write: bool) -> None:
+        """Add a command with these keys."""
         self.commands += 1
         self.is_write = self.is_write or is_write
-        for position in positions[: self._keys_left]:
-            self._keys_left -= 1
-            if len(self.slots) < SLOTS_MAX and len(command[position]) <= _KEY_BYTES_MAX:
-                slot = slot_of(command[position])
-                if slot not in self.slots:
-                    self.slots.append(slot)
+        count = min(len(keys), self._keys_left)
+        self._keys_left -= count
+        for at in range(count):
+            if len(self.slots) < SLOTS_MAX and len(keys[at]) <= _KEY_BYTES_MAX:
+                self._add_slot(slot_of(keys[at]))
+
+    def _add_slot(self, slot: int) -> None:
+        for known in self.slots:  # compiled, `in` would compare objects
+            if known == slot:
+                return
+        self.slots.append(slot)
+
+    def add_command(self, spec: CommandSpec, command: Arguments) -> None:
+        """Add a command whose arity is right, in a time that does not grow with its length."""
+        if len(command) <= KEYS_MAX:
+            keys = spec.keys(command)
+        else:
+            keys = [command[at] for at in spec.key_positions(command)[:KEYS_MAX]]
+        self.add(keys, spec.is_write)
 
     def add_search(self) -> None:
         """Add a search. It uses all slots, so dividing them only adds to its work."""

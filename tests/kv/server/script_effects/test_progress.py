@@ -22,7 +22,7 @@ def last_progress(body: str) -> int:
         for line in body.replace("#", str(number)).encode().split(b","):
             command = line.split()
             spec = DATA_COMMANDS[command[0]]
-            progress.note(0, spec, command, spec.keys(command), state.run(command))
+            progress.note(0, spec, command, state.run(command))
         last = number if progress.take() else last
     return last
 

@@ -16,7 +16,7 @@ def offer(sampler: KeySampler, keys: list[bytes]) -> int:
     for key in keys:
         if sampler.is_due():
             sample = Sample()
-            sample.add([key], [0], False)
+            sample.add([key], False)
             sampler.keep(sample)
             examined += 1
     return examined
@@ -44,5 +44,5 @@ def test_after_a_pause_every_operation_is_sampled() -> None:
 
 def test_a_sample_has_a_bounded_number_of_slots() -> None:
     sample = Sample()
-    sample.add([b"%d" % number for number in range(1000)], range(1000), True)
+    sample.add([b"%d" % number for number in range(1000)], True)
     assert len(sample.slots) == SLOTS_MAX
