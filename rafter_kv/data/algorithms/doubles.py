@@ -13,13 +13,15 @@ _NAMED: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 _NOT_ZERO: Final = re.compile(rb"[+-]?(?:0[xX][0.]*+[1-9a-fA-F]|[0.]*+[1-9])")
 DIGITS_MAX: Final = 300
 """A number with at most this many digits cannot overflow or underflow."""
+_ZERO: Final = 48
 _SPACES: Final = b" \t\n\v\f\r"
 
 
 def parse_double(text: bytes) -> float | None:
     """Parse all of `text` as a double. Return None if it is invalid, NaN, or out of range."""
-    if len(text) <= DIGITS_MAX and text.isdigit():
-        return float(text)
+    whole = _short_number(text)
+    if whole >= 0:
+        return float(whole)
     value = _read(text)
     if value is None:
         return None
@@ -36,10 +38,24 @@ def parse_bound(text: bytes) -> float | None:
     As in Redis, an empty string is 0, leading spaces are allowed, overflow gives infinity, and a
     zero byte ends the text.
     """
-    if text.isdigit():
-        return float(text)
+    whole = _short_number(text)
+    if whole >= 0:
+        return float(whole)
     text = text.partition(b"\0")[0]
     return _read(text.lstrip(_SPACES)) if text else 0.0
+
+
+def _short_number(text: bytes) -> int:
+    """Return the value of up to 18 digits, which compiled code adds up natively; otherwise -1."""
+    if not 0 < len(text) <= 18:
+        return -1
+    value = 0
+    for at in range(len(text)):
+        digit = text[at] - _ZERO
+        if not 0 <= digit <= 9:
+            return -1
+        value = (value << 3) + (value << 1) + digit
+    return value
 
 
 def _read(text: bytes) -> float | None:

@@ -22,6 +22,8 @@ INTEGER_MIN: Final = -(1 << 63)
 
 _NATIVE_END: Final = 1 << 61
 _LENGTH_MAX: Final = 20
+_TEXT_COUNT: Final = 1024
+_TEXTS: Final = [b"%d" % value for value in range(_TEXT_COUNT)]
 _MINUS: Final = 45
 _ZERO: Final = 48
 
@@ -31,6 +33,11 @@ _UNIT_MILLISECONDS: Final = {b"EX": 1000, b"EXAT": 1000, b"PX": 1, b"PXAT": 1}
 def is_int64(value: int) -> bool:
     """Return whether a number fits 64 bits. Compiled code compares only 62 bits natively."""
     return -_NATIVE_END < value < _NATIVE_END or INTEGER_MIN <= value <= INTEGER_MAX
+
+
+def integer_text(value: int) -> bytes:
+    """Return a number in decimal."""
+    return _TEXTS[value] if 0 <= value < _TEXT_COUNT else b"%d" % value
 
 
 def parse_integer(text: bytes) -> int | None:

@@ -4,7 +4,7 @@ from typing import Final
 
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.arguments import INTEGER_MIN, is_int64, parse_integer
+from rafter_kv.data.commands.arguments import INTEGER_MIN, integer_text, is_int64, parse_integer
 from rafter_kv.data.commands.declare import GROW_FAST, data_commands
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
@@ -76,7 +76,7 @@ def _increment(keyspace: KeySpace, key: bytes, amount: int, now_ms: int) -> Resu
     value += amount
     if not is_int64(value):
         return INCREMENT_OVERFLOW
-    keyspace.replace(key, b"%d" % value, b"incrby")
+    keyspace.replace(key, integer_text(value), b"incrby")
     return value
 
 

@@ -9,6 +9,7 @@ from rafter_core.slices import as_list
 from rafter_kv.data.algorithms import long_double
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.arguments import (
+    integer_text,
     is_int64,
     parse_integer,
     random_repeats,
@@ -122,10 +123,10 @@ def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          growth=Repeats(lambda arguments: len(arguments) - 2))  # fmt: skip
 def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HMGET key field [field ...]."""
-    fields = read_hash(keyspace, arguments[1], now_ms)
+    fields = read_hash(keyspace, word_at(arguments, 1), now_ms)
     if fields is None:
         return [None] * (len(arguments) - 2)
-    return reply_of_strings([fields.get_at(field, now_ms) for field in arguments[2:]])
+    return reply_of_strings([fields.get_at(field, now_ms) for field in as_list(arguments)[2:]])
 
 
 @command(b"HGETALL", 2, READ, "2.0.0", "Returns all fields of a hash with their values.", _PER_SIZE,
@@ -214,7 +215,7 @@ def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     value += amount
     if not is_int64(value):
         return INCREMENT_OVERFLOW
-    fields.put(field, b"%d" % value)
+    fields.put(field, integer_text(value))
     keyspace.changed(key, fields, b"hincrby")
     return value
 

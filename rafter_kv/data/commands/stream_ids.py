@@ -3,6 +3,7 @@
 import re
 from typing import Final
 
+from rafter_kv.data.commands.arguments import integer_text
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.results import CommandError
 
@@ -14,7 +15,7 @@ _LENGTH_MAX: Final = 127
 
 def id_text(entry_id: int) -> bytes:
     """Return an ID as clients read it."""
-    return b"%d-%d" % (entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX)
+    return b"%d-%b" % (entry_id >> SEQUENCE_BITS, integer_text(entry_id & SEQUENCE_MAX))
 
 
 def parse_id(text: bytes, missing_sequence: int = 0) -> int:

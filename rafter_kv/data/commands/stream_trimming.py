@@ -10,7 +10,7 @@ from rafter_kv.data.values.consumer_group import ConsumerGroup
 from rafter_kv.data.values.entry_chunk import CHUNK_ENTRIES_MAX, EntryChunk
 from rafter_kv.data.values.id_table import ID_MAX
 from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import Arguments, CommandError, Result
+from rafter_kv.results import Arguments, CommandError, Result, word_at
 
 POLICIES: Final = (b"KEEPREF", b"DELREF", b"ACKED")
 """For entries that groups refer to: delete them, delete the references too, or keep them."""
@@ -45,18 +45,19 @@ class Trimming:
 
         Raises CommandError.
         """
-        option, left = arguments[at].upper(), len(arguments) - at - 1
+        option, left = word_at(arguments, at).upper(), len(arguments) - at - 1
         if option in (b"MAXLEN", b"MINID") and left:
             if self.is_given:
                 raise CommandError(_CONFLICT)
             self.is_given = True
-            if left > 1 and arguments[at + 1] in (b"~", b"="):
-                self.is_exact = arguments[at + 1] == b"="
+            sign = word_at(arguments, at + 1)
+            if left > 1 and sign in (b"~", b"="):
+                self.is_exact = sign == b"="
                 at += 1
             if option == b"MINID":
                 self.below = parse_id(arguments[at + 1])
             else:
-                self.keep = require_integer(arguments[at + 1])
+                self.keep = require_integer(word_at(arguments, at + 1))
                 if self.keep < 0:
                     raise CommandError("-ERR The MAXLEN argument must be >= 0.")
             return at + 2

@@ -8,6 +8,7 @@ from hashlib import sha1
 from math import copysign, inf, isinf, isnan
 from typing import Final
 
+from rafter_kv.data.commands.arguments import integer_text
 from rafter_kv.data.lua_runtime.conversion import LuaValue
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.resp.double_text import double_text
@@ -62,7 +63,7 @@ def to_text(value: LuaValue) -> bytes | None:
     if type(value) is bytes:
         return value
     if type(value) is int:
-        return b"%d" % value
+        return integer_text(value)
     return double_text(value) if type(value) is float else None
 
 

@@ -21,6 +21,7 @@ from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
 from rafter_core.sessions.batch import PayloadError
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.costs import Incremental
+from rafter_kv.data.command_spec import Operation
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import call_metered
 from rafter_kv.data.commands.table import OPERATIONS
@@ -113,14 +114,18 @@ def replay(
         for marked in writes:
             database, command = split_database(marked)
             name = word_at(command, 0)
-            if name in STORE_CHANGES:
+            operation = _OPERATIONS.get(name)
+            if operation is None and name in STORE_CHANGES:
                 change_store(databases.scripts, command)
-            elif name in MESSAGES:
+            elif operation is None and name in MESSAGES:
                 on_command(command)
             else:
                 keyspace = databases.open(database)
-                command = unseeded(keyspace, command)
-                result = _begin_logged(keyspace, command, now_ms)
+                if operation is None:
+                    command = unseeded(keyspace, command)
+                    operation = _logged_operation(command)
+                keyspace.note_command(command, now_ms)
+                result = call_metered(operation, keyspace, command, now_ms)
                 if isinstance(result, LongResult):
                     yield from discard_result(result)
                 keyspace.seed = None
@@ -141,12 +146,11 @@ def replay(
     return parted
 
 
-def _begin_logged(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:
-    operation = _OPERATIONS.get(word_at(command, 0))
+def _logged_operation(command: Arguments) -> Operation:
+    operation = _OPERATIONS.get(command[0])
     if operation is None:
         raise PayloadError(f"an entry holds {command[0]!r}, unknown to this version")
-    keyspace.note_command(command, now_ms)
-    return call_metered(operation, keyspace, command, now_ms)
+    return operation
 
 
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:

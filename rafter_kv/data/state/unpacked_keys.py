@@ -42,7 +42,7 @@ class UnpackedKeys:
 
     def has(self, key: bytes) -> bool:
         """Return whether a key is in either queue."""
-        return key in self.reused or key in self.keys
+        return key in self.keys or key in self.reused
 
     def discard(self, key: bytes) -> None:
         """Remove a key, if it is there."""
