@@ -21,10 +21,11 @@ from rafter_kv.data.values import expansion
 from rafter_kv.resp import slow_parser
 from rafter_kv.server.commands import connection as connection_commands
 from rafter_kv.server.commands import feeds
-from rafter_kv.server.connection import request_reader, searches, window
+from rafter_kv.server.connection import request_reader, searches
 from rafter_kv.server.front_end import front_end, message_hub
 from rafter_kv.server.front_end.caching import tracked_keys
 from rafter_kv.server.front_end.in_flight import transaction
+from rafter_kv.server.front_end.overload import window
 from rafter_kv.server.script_effects import evaluator, script_run
 from rafter_kv.server.transactions import coordinator, cross_group, watching
 from rafter_kv.tools.archive import archive_table

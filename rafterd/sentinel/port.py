@@ -28,7 +28,7 @@ from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server.front_end.discovery.sentinel_view import EVENT_CHANNELS
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.overload.turns import Turns
 from rafter_kv.version import REDIS_VERSION
 
 SUBSCRIPTIONS_MAX: Final = 64

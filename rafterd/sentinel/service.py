@@ -26,7 +26,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 )
 from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.message_hub import CHANNEL
-from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.overload.turns import Turns
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.places import Places
 from rafterd.counters import Counter, ShardState

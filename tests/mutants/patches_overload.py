@@ -6,16 +6,16 @@ from tests.mutants.mutant import Mutant, Script
 from tests.mutants.patching import Change
 
 CONNECTION = "rafter_kv.server.connection."
-FRONT_END = "rafter_kv.server.front_end."
+OVERLOAD = "rafter_kv.server.front_end.overload."
 TRANSACTIONS = "rafter_kv.server.transactions."
 ROUTING = "rafterd.kv_service.router."
 ACCEPT_QUEUE = "rafterd.serving.accept_queue:AcceptQueue."
 BACKLOG = ROUTING + "backlog:"
 BATCH_PACE = ROUTING + "batch_pace:BatchPace."
 LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
-PATIENCE = FRONT_END + "patience:"
+PATIENCE = OVERLOAD + "patience:"
 REPLY_QUEUE = CONNECTION + "reply_queue:ReplyQueue."
-ROUND_PACE = TRANSACTIONS + "round_pace:RoundPace."
+ROUND_PACE = OVERLOAD + "round_pace:RoundPace."
 ROUTER = ROUTING + "kv_router:KvRouter."
 
 ABANDONED = "tests/sim/test_abandoned_commands.py::test_"
@@ -26,7 +26,7 @@ SCRIPTS = "tests/sim/test_script_loads.py::test_"
 SLOW = "tests/sim/test_overload_slow_commands.py::test_"
 ACCEPTS = "tests/daemon/serving/test_accept_queue.py::test_"
 BYSTANDERS = "tests/daemon/kv_service/router/test_bystanders.py::test_"
-TIMEOUTS = "tests/kv/server/front_end/test_patience.py::test_"
+TIMEOUTS = "tests/kv/server/front_end/overload/test_patience.py::test_"
 
 
 def rule(name: str, wrong: str, change: tuple[str, str, str], test: str) -> Mutant:
@@ -38,13 +38,13 @@ WINDOWS = (
     rule(
         "window-ignores-latency",
         "a window grows however long its commands take",
-        (CONNECTION + "window:Window.leave", "seconds - _ROUND_TRIPS * trip_seconds", "0.0"),
+        (OVERLOAD + "window:Window.leave", "seconds - _ROUND_TRIPS * trip_seconds", "0.0"),
         SLOW + "a_pipeline_of_slow_commands_across_groups_gets_no_error_and_causes_none",
     ),
     rule(
         "window-shrinks-for-round-trips",
         "distance and slow disks count as load",
-        (CONNECTION + "window:Window.leave", " - _ROUND_TRIPS * trip_seconds", ""),
+        (OVERLOAD + "window:Window.leave", " - _ROUND_TRIPS * trip_seconds", ""),
         LOAD + "a_slow_disk_shrinks_no_window_or_batch",
     ),
     rule(
@@ -290,7 +290,7 @@ CROSS_GROUP = (
     rule(
         "long-transaction-shares-commit",
         "others time out in the commit of a long MULTI",
-        (TRANSACTIONS + "script_costs:ScriptCosts.is_long", ">= _LONG_SHARE", "< 0"),
+        (OVERLOAD + "script_costs:ScriptCosts.is_long", ">= _LONG_SHARE", "< 0"),
         SLOW + "a_long_transaction_runs_once_and_gets_no_script_before_it_refused",
     ),
 )
@@ -327,7 +327,7 @@ EARLY_REFUSALS = (
     rule(
         "sweep-does-not-wait-for-close",
         "a client that sends and closes is refused in the queue",
-        (CONNECTION + "client_wait:ClientWait.is_in_vain", "asked_seconds + CLOSE_SECONDS", "0"),
+        (OVERLOAD + "client_wait:ClientWait.is_in_vain", "asked_seconds + CLOSE_SECONDS", "0"),
         REFUSALS + "a_client_with_a_short_timeout_has_time_to_close",
     ),
     rule(
@@ -339,8 +339,8 @@ EARLY_REFUSALS = (
     rule(
         "refusals-not-paced",
         "a flood of refusals takes all of a shard's time",
-        (FRONT_END + "refusal_pace:RefusalPace.add", "min(turn_seconds,", "min(0.0,"),
-        "tests/kv/server/front_end/test_refusal_pace.py::"
+        (OVERLOAD + "refusal_pace:RefusalPace.add", "min(turn_seconds,", "min(0.0,"),
+        "tests/kv/server/front_end/overload/test_refusal_pace.py::"
         "test_a_flood_of_refusals_waits_but_not_beyond_the_patience_of_its_clients",
     ),
     rule(
@@ -458,7 +458,7 @@ FAILOVERS = (
         "late-close-counts-as-abandoned",
         "a long pipeline is dropped because its paused socket has reported the close late",
         (
-            CONNECTION + "client_wait:ClientWait.note_close",
+            OVERLOAD + "client_wait:ClientWait.note_close",
             "_seconds, read_seconds)",
             "_seconds, 1)",
         ),
@@ -467,7 +467,7 @@ FAILOVERS = (
     rule(
         "sender-counts-as-abandoned",
         "a client that sends and closes loses its commands in a failover",
-        (CONNECTION + "client_wait:ClientWait.note_close", "if has_waited and", "if"),
+        (OVERLOAD + "client_wait:ClientWait.note_close", "if has_waited and", "if"),
         ABANDONED + "a_client_that_sends_and_closes_is_served",
     ),
 )

@@ -36,7 +36,6 @@ from rafter_kv.resp.slow_parser import ParserLimits
 from rafter_kv.server.commands.authentication import user_without_login
 from rafter_kv.server.commands.permissions import may_listen, recheck
 from rafter_kv.server.connection.blocked_command import BlockedCommand
-from rafter_kv.server.connection.client_wait import ClientWait
 from rafter_kv.server.connection.client_watch import ClientWatch
 from rafter_kv.server.connection.departure import Departure
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
@@ -63,6 +62,7 @@ from rafter_kv.server.front_end.connection_state import (
 )
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, SilentSlot
+from rafter_kv.server.front_end.overload.client_wait import ClientWait
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:

@@ -54,14 +54,14 @@ from rafter_kv.server.connection.tracked_commands import (
     track,
     valid_spec,
 )
-from rafter_kv.server.connection.window import COMMANDS_FIRST, JOINED
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
-from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.overload.turns import Turns
+from rafter_kv.server.front_end.overload.window import COMMANDS_FIRST, JOINED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slots import slot_of
 

@@ -8,7 +8,7 @@ from typing import Final, final
 
 from rafter_kv.server.connection.routes import valid_route
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.patience import OVERLOADED
+from rafter_kv.server.front_end.overload.patience import OVERLOADED
 from rafter_kv.slots import slot_of
 
 _LINE: Final = OVERLOADED.line.encode() + b"\r\n"

@@ -12,7 +12,6 @@ from rafter_kv.results import LongResult
 from rafter_kv.server.connection.command_order import has_outage
 from rafter_kv.server.connection.push_queue import PushQueue
 from rafter_kv.server.connection.shown_commands import show_commands
-from rafter_kv.server.connection.window import HEAVY, QUEUE_SECONDS, Window
 from rafter_kv.server.front_end.connection_state import Event
 from rafter_kv.server.front_end.front_end import (
     ClientConnection,
@@ -25,6 +24,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     ReplySlot,
     SilentSlot,
 )
+from rafter_kv.server.front_end.overload.window import HEAVY, QUEUE_SECONDS, Window
 
 _monotonic: Final = time.monotonic
 

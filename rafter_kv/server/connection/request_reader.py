@@ -20,9 +20,9 @@ from rafter_kv.server.connection.memory_meter import MemoryMeter
 from rafter_kv.server.connection.queueing import queue_commands
 from rafter_kv.server.connection.refusals import refuse_large_requests, refuse_long_keys
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
-from rafter_kv.server.connection.window import COMMANDS_FIRST
 from rafter_kv.server.front_end.connection_state import Client, ConnectionHold, Login, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
+from rafter_kv.server.front_end.overload.window import COMMANDS_FIRST
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, final
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.server.commands.local_command import Handler, find_subcommand
 from rafter_kv.server.commands.table import COMMANDS, commands_with
-from rafter_kv.server.connection.window import HEAVY
+from rafter_kv.server.front_end.overload.window import HEAVY
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result

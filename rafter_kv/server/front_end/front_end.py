@@ -25,10 +25,10 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 from rafter_kv.server.front_end.monitoring.greeting_info import GreetingInfo
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.patience import Patience
+from rafter_kv.server.front_end.overload.control import RoundTrips
+from rafter_kv.server.front_end.overload.patience import Patience
+from rafter_kv.server.front_end.overload.refusal_pace import RefusalPace
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
-from rafter_kv.server.front_end.refusal_pace import RefusalPace
-from rafter_kv.server.front_end.round_trips import RoundTrips
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:

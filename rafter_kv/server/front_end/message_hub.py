@@ -12,7 +12,7 @@ from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.resp.reply_encoding import Push
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, CommandSource
-from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.overload.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Callable

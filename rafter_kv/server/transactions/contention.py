@@ -21,10 +21,11 @@ from rafter_kv.data.machine.steps import TRANSACTION, keys_of
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.overload.round_pace import RoundPace
 from rafter_kv.server.front_end.wait_reasons import WaitReason
+from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED
-from rafter_kv.server.transactions.round_pace import RoundPace
 from rafter_kv.server.transactions.sharing import (
     Distances,
     Obstacles,
@@ -33,7 +34,6 @@ from rafter_kv.server.transactions.sharing import (
     related,
 )
 from rafter_kv.server.transactions.static_commit import StaticCommit
-from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.server.transactions.watching import check_tokens
 
 if TYPE_CHECKING:

@@ -20,7 +20,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.patience import ABANDONED
+from rafter_kv.server.front_end.overload.patience import ABANDONED
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.contention import (
     CallLater,
@@ -29,6 +29,7 @@ from rafter_kv.server.transactions.contention import (
     Round,
     is_pipeline,
 )
+from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.division import Division, GroupPart
 from rafter_kv.server.transactions.interactive import InteractiveCommits
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
@@ -45,7 +46,6 @@ from rafter_kv.server.transactions.read_requests import DividedRequest, ReadRequ
 from rafter_kv.server.transactions.sharing import merged
 from rafter_kv.server.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.server.transactions.static_commit import StaticCommit
-from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.server.transactions.versioned_reads import VersionedReads
 
 PHASE_SECONDS_MIN: Final = 4.0

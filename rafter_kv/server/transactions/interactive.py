@@ -19,12 +19,14 @@ from rafter_kv.data.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.results import PagedArray, Result, in_parts
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import End, Step
+from rafter_kv.server.front_end.overload.script_costs import ScriptCosts
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions import relocation
 from rafter_kv.server.transactions.cluster_data import ClusterData, Prediction, UnknownScript
 from rafter_kv.server.transactions.commit import Publishers
 from rafter_kv.server.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
+from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.execution_reports import (
     Declined,
     Executed,
@@ -44,9 +46,7 @@ from rafter_kv.server.transactions.participants import (
     Restart,
 )
 from rafter_kv.server.transactions.postponed_searches import conclude
-from rafter_kv.server.transactions.script_costs import ScriptCosts
 from rafter_kv.server.transactions.step_runner import StepRunner
-from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 

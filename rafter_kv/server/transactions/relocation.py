@@ -18,7 +18,7 @@ from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.transactions.contention import Member, Round, size_of
-from rafter_kv.server.transactions.timeouts import Deadlines
+from rafter_kv.server.transactions.deadlines import Deadlines
 
 BYTES_MAX: Final = 1 << 20
 """The commands of a relocated commit, and its results."""

@@ -32,10 +32,10 @@ from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.contention import CallLater, is_pipeline
+from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.outcomes import NO_ANSWER, SLOTS_MOVED
 from rafter_kv.server.transactions.read_pages import Page, Pages
 from rafter_kv.server.transactions.read_requests import ReadRequest
-from rafter_kv.server.transactions.timeouts import Deadlines
 from rafter_kv.slot_table import SlotTable
 
 if TYPE_CHECKING:

@@ -43,7 +43,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     charge_each,
 )
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.round_trips import RoundTrips
+from rafter_kv.server.front_end.overload.control import RoundTrips
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter

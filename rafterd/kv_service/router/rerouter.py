@@ -32,7 +32,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Repli
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
-from rafter_kv.server.transactions.timeouts import SHARED_PART_MIN
+from rafter_kv.server.transactions.deadlines import SHARED_PART_MIN
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 

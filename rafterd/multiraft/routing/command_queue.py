@@ -24,7 +24,7 @@ from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes, array_header, 
 from rafter_core.sessions.batch import blob_of
 from rafter_core.sessions.completion import Completion, deliver
 from rafter_transport.payload import pack_item
-from rafterd.multiraft.routing.deadlines import RequestTimeout
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 
 _ARGUMENT_BYTES: Final = 32
 """Packing one argument costs as much as copying this many bytes."""

@@ -20,7 +20,7 @@ from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
 from rafterd.multiraft.routing.command_queue import CommandQueue
-from rafterd.multiraft.routing.deadlines import RequestTimeout
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from rafterd.multiraft.routing.requests import ReplyLimit
 
 _SHORT_BYTES_MAX: Final = 2 << 20

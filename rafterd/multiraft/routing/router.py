@@ -44,11 +44,11 @@ from rafterd.multiraft.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX, Boundary, form_batch
-from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.delays import Delays
 from rafterd.multiraft.routing.group_service import GroupService
 from rafterd.multiraft.routing.leader_lookup import LeaderLookup
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, encode_request
 from rafterd.multiraft.routing.waves import BatchSender
 from rafterd.multiraft.shared import SharedCounter, SharedState

@@ -8,7 +8,7 @@ import pytest
 
 from rafter_core.slices import Slices
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Backlog
-from rafter_kv.server.front_end.turns import Turns
+from rafter_kv.server.front_end.overload.turns import Turns
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.pubsub.peers import WAIT_SECONDS, Item
 from rafterd.pubsub.publications import LATE_SECONDS, PENDING_BYTES_MAX

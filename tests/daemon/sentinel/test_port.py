@@ -9,7 +9,7 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.turns import TURN_SECONDS, Turns
+from rafter_kv.server.front_end.overload.turns import TURN_SECONDS, Turns
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run
 from tests.kv.fake_front_end import SENTINEL_VIEW

@@ -14,8 +14,8 @@ from rafterd.multiraft.routing.batch_forming import (
     READS_UNWEIGHED_MAX,
     form_batch,
 )
-from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import Route
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from rafterd.multiraft.routing.router import UNITS_OUTSTANDING_MAX
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (

@@ -13,7 +13,7 @@ from rafter_core.long_bytes import STRING_CHUNK_BYTES, chunks_of
 from rafter_core.sessions.batch import pack_commands
 from rafter_core.sessions.completion import Completion
 from rafterd.multiraft.routing.command_queue import CommandQueue
-from rafterd.multiraft.routing.deadlines import RequestTimeout
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from tests.daemon.fakes import FakeConnection
 
 TIMEOUT_SECONDS = 5.0

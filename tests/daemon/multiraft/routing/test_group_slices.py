@@ -12,8 +12,8 @@ from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import PAGE_BYTES, PagedArray
 from rafterd.kv_service.long_answers import take_page, whole_results
-from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from rafterd.multiraft.routing.requests import (
     Reply,
     decode_reply,

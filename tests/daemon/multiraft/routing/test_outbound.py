@@ -5,8 +5,8 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, ReplySlot, combine_sum
-from rafterd.multiraft.routing.deadlines import RequestTimeout
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from tests.daemon.fakes import FakeConnection
 
 ME, YOU = FakeConnection(), FakeConnection()

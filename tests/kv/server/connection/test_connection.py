@@ -14,8 +14,8 @@ import uvloop
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.server.connection.connection import RespConnection
-from rafter_kv.server.connection.window import COMMANDS_FIRST, HEAVY
 from rafter_kv.server.front_end.front_end import ClientLimits
+from rafter_kv.server.front_end.overload.window import COMMANDS_FIRST, HEAVY
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_transport.tls_session import TlsSession
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, client_count, serving

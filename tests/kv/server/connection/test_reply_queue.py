@@ -2,7 +2,7 @@
 
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.connection.reply_queue import ReplyQueue
-from rafter_kv.server.connection.window import HEAVY
+from rafter_kv.server.front_end.overload.window import HEAVY
 from tests.kv.fake_front_end import FakeFrontEnd
 
 

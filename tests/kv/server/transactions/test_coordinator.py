@@ -9,9 +9,9 @@ from rafter_kv.data.machine.steps import DECIDE
 from rafter_kv.results import OK, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import Answers, CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.server.front_end.overload.round_pace import INTERACTIVE_MEMBERS_MAX
 from rafter_kv.server.transactions.copied_values import TOO_LARGE
 from rafter_kv.server.transactions.planner import STEPS_AT_ONCE_MAX
-from rafter_kv.server.transactions.round_pace import INTERACTIVE_MEMBERS_MAX
 from tests.kv.server.transactions.kit import Client, connected, script
 
 COUNT = script("redis.call('incr', 'b') return redis.call('incr', 'a')", "a b")

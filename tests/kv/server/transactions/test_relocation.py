@@ -8,8 +8,8 @@ import pytest
 from rafter_kv.data.machine.direct_requests import Execute
 from rafter_kv.data.machine.steps import ABORTED, DECIDE
 from rafter_kv.data.script_requests import EXECUTE, LOST
+from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.relocation import BYTES_MAX, unpack_round
-from rafter_kv.server.transactions.timeouts import Deadlines
 from tests.kv.server.transactions.kit import Client, connected, script
 
 PUSHES = "for _ = 1, 20 do redis.call('rpush', 'b', 'x') end local n = redis.call('incr', 'a') "

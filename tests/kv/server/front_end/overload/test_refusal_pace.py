@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from rafter_kv.server.front_end.refusal_pace import RefusalPace
+from rafter_kv.server.front_end.overload.refusal_pace import RefusalPace
 
 
 def waits(arrivals, iteration_seconds, patience_seconds=0.6):

@@ -1,6 +1,6 @@
 """Which closed connections reveal a timeout."""
 
-from rafter_kv.server.front_end.patience import (
+from rafter_kv.server.front_end.overload.patience import (
     MEMORY_SECONDS,
     MEMORY_SECONDS_MAX,
     Patience,

@@ -16,7 +16,7 @@ from rafter_kv.server.front_end.message_hub import (
     MessageHub,
     Subscriber,
 )
-from rafter_kv.server.front_end.turns import TURN_SECONDS
+from rafter_kv.server.front_end.overload.turns import TURN_SECONDS
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.support.raw_client import request
 

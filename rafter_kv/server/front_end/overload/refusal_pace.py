@@ -10,7 +10,7 @@ from functools import partial
 from heapq import heappop, heappush
 from typing import Final, final
 
-from rafter_kv.server.front_end.patience import CLOSE_SECONDS
+from rafter_kv.server.front_end.overload.patience import CLOSE_SECONDS
 
 _DELAY_SECONDS_MAX: Final = 1.0
 _GAP_SECONDS: Final = 0.005

@@ -7,7 +7,11 @@ from typing import final
 
 from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.patience import CLOSE_SECONDS, TIMEOUT_SECONDS_MIN, application_of
+from rafter_kv.server.front_end.overload.patience import (
+    CLOSE_SECONDS,
+    TIMEOUT_SECONDS_MIN,
+    application_of,
+)
 from rafter_kv.version import CLIENT_NAME
 
 
