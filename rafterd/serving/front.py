@@ -140,7 +140,7 @@ class ClientFront(CommandSink):
         self.groups: Sequence[int] = self.table.groups
         self.scan_walks = ScanWalks(config.cluster.groups)
         self.limits = client_limits(config)
-        self.clients = ClientRegistry(self.limits.connections_max, router.round_trips)
+        self.clients = ClientRegistry(self.limits.connections_max, router.overload)
         password = config.client.requirepass.encode("utf-8", "surrogateescape")
         self.password = Password(password) if password else None
         self.tracked_keys = tracked_keys

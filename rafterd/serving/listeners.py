@@ -117,9 +117,9 @@ class ClientListeners:
         return AcceptQueue(
             self._loop,
             connect,
-            lambda: now_seconds() < clients.round_trips.overload_end_seconds,
+            lambda: clients.overload.is_overloaded(now_seconds()),
             lambda: clients.connections_max - len(clients.connections),
-            clients.refusals.is_in_time,
+            clients.overload.refusals.is_in_time,
         )
 
     def close(self) -> None:

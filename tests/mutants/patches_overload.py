@@ -12,6 +12,7 @@ ROUTING = "rafterd.kv_service.router."
 ACCEPT_QUEUE = "rafterd.serving.accept_queue:AcceptQueue."
 BACKLOG = ROUTING + "backlog:"
 BATCH_PACE = ROUTING + "batch_pace:BatchPace."
+CONTROL = OVERLOAD + "control:OverloadControl."
 LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
 PATIENCE = OVERLOAD + "patience:"
 REPLY_QUEUE = CONNECTION + "reply_queue:ReplyQueue."
@@ -305,13 +306,13 @@ EARLY_REFUSALS = (
     rule(
         "no-refusal-on-arrival",
         "a request queues before it is refused, so its pool opens more connections",
-        (ROUTER + "_is_in_vain", "if route is None or", "if True or"),
+        (ROUTER + "_is_queue_too_long", "if route is None or", "if True or"),
         LOAD + "a_pool_is_refused_on_arrival_so_it_needs_few_connections[plain]",
     ),
     rule(
         "wait-for-turn-not-counted",
         "a shard that is slow to dispatch refuses nothing, and answers nobody in time",
-        (CONNECTION + "early_refusal:_is_in_vain", "if turns.standing_seconds:", "if False:"),
+        (CONTROL + "would_wait_in_vain", "turns.standing_seconds > 0", "False"),
         REFUSALS + "a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends",
     ),
     rule(

@@ -143,6 +143,13 @@ class RespConnection(ClientConnection):
     def is_reading_paused(self) -> bool:
         return self._flow.is_paused
 
+    def reading_seconds(self) -> float:
+        return self._flow.event_loop().time() - self._flow.resumed_seconds
+
+    def has_unread_close(self) -> bool:
+        watch = self._flow.open_watch if self._flow.is_paused else None
+        return watch is not None and watch.has_closed()
+
     # Memory -----------------------------------------------------------------------------------
 
     @property
@@ -208,7 +215,7 @@ class RespConnection(ClientConnection):
         """Leave the registry; if the client has closed, execute its remaining commands first."""
         state, flow = self.state, self._flow
         if error is not None:
-            self._wait.note_close(self, flow, self._gets_replies())
+            self._wait.note_close(self, self._gets_replies())
         self._blocking.abandon(self)
         is_by_client = state.client is Client.FINISHED or error is not None
         has_commands = self._dispatcher.has_waiting or (state.is_open and flow.has_backlog)
@@ -243,7 +250,7 @@ class RespConnection(ClientConnection):
         """Keep a half-closed connection until its requests are answered."""
         state = self.state
         state.process(Event.END_OF_INPUT)
-        self._wait.note_close(self, self._flow, self._gets_replies())
+        self._wait.note_close(self, self._gets_replies())
         if self.blocked is not None:
             # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._blocking.abandon(self)
@@ -293,10 +300,10 @@ class RespConnection(ClientConnection):
         self._dispatcher.when_answered(action, slots[-1] if slots else None)
 
     def gives_up_before(self, answer_seconds: float, /) -> bool:
-        return self._wait.is_in_vain(self, self._flow, answer_seconds) and self._gets_replies()
+        return self._wait.is_in_vain(self, answer_seconds) and self._gets_replies()
 
     def is_abandoned(self) -> bool:
-        return self._wait.abandoned_seconds <= self._clients.round_trips.failover_seconds
+        return self._wait.abandoned_seconds <= self._clients.overload.failover_seconds
 
     def _gets_replies(self) -> bool:
         # Nobody would see the refusal of a command without a reply.

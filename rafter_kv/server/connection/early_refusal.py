@@ -1,14 +1,14 @@
-"""Refuses a request on arrival, if it would queue for longer than its client will wait.
+"""Builds the replies to a request that is refused on arrival, because it would wait in vain.
 
-That costs far less than queueing it first. And its connection is soon free again, so the client's
-pool opens no further ones.
+`OverloadControl` decides. Refusing on arrival costs far less than queueing the request first. And
+the connection is soon free again, so the client's pool opens no further ones.
 """
 
 from typing import Final, final
 
 from rafter_kv.server.connection.routes import valid_route
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.overload.patience import OVERLOADED
+from rafter_kv.server.front_end.overload.control import OVERLOADED
 from rafter_kv.slots import slot_of
 
 _LINE: Final = OVERLOADED.line.encode() + b"\r\n"
@@ -41,25 +41,16 @@ def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> 
     if not keys:
         return None
     group = connection.groups.group_by_slot[slot_of(keys[0])]
-    if not _is_in_vain(connection, group, len(inner)):
+    front_end = connection.front_end
+    turns, now_seconds = front_end.messages.turns, front_end.slices.now_seconds()
+    if not front_end.clients.overload.would_wait_in_vain(
+        group, len(inner), connection.gives_up_before, turns, now_seconds
+    ):
         return None
     if is_transaction:
         replies = b"+OK\r\n" + b"+QUEUED\r\n" * len(inner) + _LINE
         return EarlyRefusal(len(commands), [(b"EXEC", 1)], replies)
     return EarlyRefusal(len(commands), runs, _LINE * len(commands))
-
-
-def _is_in_vain(connection: ClientConnection, group: int, count: int) -> bool:
-    """Return whether the wait for a turn, or that for the group's leader, would be too long."""
-    front_end = connection.front_end
-    turns, trips = front_end.messages.turns, front_end.clients.round_trips
-    if turns.standing_seconds:
-        now_seconds = front_end.slices.now_seconds()
-        if connection.gives_up_before(now_seconds + turns.standing_seconds + trips.seconds):
-            trips.note_overload(now_seconds)
-            return True
-    # Requests that wait for their turn will queue before this one. They are taken to be like it.
-    return trips.is_in_vain(group, connection, turns.waiting_count * count)
 
 
 def _is(command: list[bytes], name: bytes) -> bool:

@@ -39,8 +39,8 @@ class ReplyQueue:
 
     __slots__ = (
         "_memory",
+        "_overload",
         "_push_bytes_max",
-        "_round_trips",
         "_slices",
         "_statistics",
         "commands",
@@ -64,7 +64,7 @@ class ReplyQueue:
         self.reply_bytes = 0
         """The sum of `held_bytes` of the slots."""
         self.window = Window(self._memory)
-        self._round_trips = front_end.clients.round_trips
+        self._overload = front_end.clients.overload
 
     @property
     def is_ready(self) -> bool:
@@ -106,7 +106,7 @@ class ReplyQueue:
                 ):
                     seconds = 0.0  # each further window would wait for the timeout again
             size_bytes = slot.held_bytes + slot.sent_bytes
-            trip_seconds = min(self._round_trips.seconds, slot.connection.trip_seconds_max)
+            trip_seconds = min(self._overload.trip_seconds, slot.connection.trip_seconds_max)
             slot.connection.trip_seconds_max = UNLIMITED
             self.window.leave(slot.weight, size_bytes, seconds, trip_seconds)
 

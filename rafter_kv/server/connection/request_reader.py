@@ -95,7 +95,7 @@ class RequestReader:
         except ProtocolError as caught:
             commands, error = caught.commands, caught.text
         turns = self._turns
-        if turns.now_seconds < clients.round_trips.overload_end_seconds or turns.standing_seconds:
+        if clients.overload.is_overloaded(turns.now_seconds) or turns.standing_seconds:
             is_whole = error is None and not (is_resumed or parser.is_mid_request)
             if is_whole and self._holds_for_refusal(connection, commands, data):
                 return
@@ -199,7 +199,7 @@ class RequestReader:
         flow.unparsed += data
         hold = connection.hold(WaitReason.OVERLOAD)
         self._refusal = refusal, len(data), hold
-        self._clients.refusals.add(
+        self._clients.overload.refusals.add(
             partial(self._refuse, connection, hold),
             connection.patience_seconds(),
             connection.front_end.slices.now_seconds,

@@ -23,7 +23,7 @@ from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.server.dispatch.read_only_sort import sort_read_only
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
-from rafter_kv.server.front_end.overload.patience import ABANDONED
+from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of

@@ -25,9 +25,7 @@ from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatis
 from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 from rafter_kv.server.front_end.monitoring.greeting_info import GreetingInfo
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.overload.control import RoundTrips
-from rafter_kv.server.front_end.overload.patience import Patience
-from rafter_kv.server.front_end.overload.refusal_pace import RefusalPace
+from rafter_kv.server.front_end.overload.control import OverloadControl
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
@@ -209,6 +207,14 @@ class ClientConnection(MemoryHolder):
         """Whether the socket is not read."""
         raise NotImplementedError
 
+    def reading_seconds(self) -> float:
+        """Return the time since reading from the socket was last resumed; infinite if never."""
+        raise NotImplementedError
+
+    def has_unread_close(self) -> bool:
+        """Return whether the client has closed while reading is paused, so no event has said so."""
+        raise NotImplementedError
+
     @property
     def is_held(self) -> bool:
         """Whether later commands wait, mostly for the current one."""
@@ -347,13 +353,11 @@ class ClientRegistry:
         "is_shut_out",
         "kept_users",
         "memory",
-        "patience",
+        "overload",
         "pause",
         "protocol_errors_total",
-        "refusals",
         "rejected_total",
         "request_bytes_total",
-        "round_trips",
         "searches_locked_total",
         "sentinel",
         "statistics",
@@ -364,7 +368,7 @@ class ClientRegistry:
         "watch",
     )
 
-    def __init__(self, connections_max: int, round_trips: RoundTrips | None = None) -> None:
+    def __init__(self, connections_max: int, overload: OverloadControl | None = None) -> None:
         self.connections_max = connections_max
         self.connections: dict[int, ClientConnection] = {}
         self.connections_total = 0
@@ -376,9 +380,7 @@ class ClientRegistry:
         self.subscribers_cut_total = 0
         self.statistics = ClientStatistics()
         self.memory = ClientMemory()
-        self.patience = Patience()
-        self.refusals = RefusalPace()
-        self.round_trips = round_trips or RoundTrips()
+        self.overload = overload or OverloadControl()
         self.greeting_info = {False: GreetingInfo(), True: GreetingInfo()}
         """By `answers_for_shard`."""
         self.users: Mapping[bytes, User] = {}

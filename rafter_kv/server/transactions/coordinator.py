@@ -20,7 +20,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.overload.patience import ABANDONED
+from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
 from rafter_kv.server.transactions.contention import (
     CallLater,

@@ -6,7 +6,7 @@ that a leader may have received is never dropped. See `CommandSource.is_abandone
 
 from rafter_core.sessions.completion import Completion
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
-from rafter_kv.server.front_end.overload.patience import ABANDONED
+from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
 

@@ -14,7 +14,7 @@ from typing import Final
 from rafter_core.sessions.completion import Completion
 from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
-from rafter_kv.server.front_end.overload.patience import OVERLOADED
+from rafter_kv.server.front_end.overload.control import OVERLOADED
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace
 from rafterd.kv_service.router.bystanders import Owners
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX

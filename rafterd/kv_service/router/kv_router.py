@@ -43,7 +43,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     charge_each,
 )
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
-from rafter_kv.server.front_end.overload.control import RoundTrips
+from rafter_kv.server.front_end.overload.control import GivesUp, OverloadControl
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
@@ -103,8 +103,8 @@ class KvRouter(Router):
         self._detours = Detours(self._timeout.seconds, self._new_route)
         self._owners = Owners(self._timeout.seconds)
         self._pace = BatchPace()
-        self.round_trips = RoundTrips()
-        self.round_trips.is_in_vain = self._is_in_vain
+        self.overload = OverloadControl()
+        self.overload.is_queue_too_long = self._is_queue_too_long
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -153,7 +153,7 @@ class KvRouter(Router):
         route.waiting_term = route.term if batches or route.queue.commands else -1
 
     def _note_failover(self, route: Route) -> None:
-        self.round_trips.failover_seconds, route.waiting_term = self._now_seconds(), route.term
+        self.overload.failover_seconds, route.waiting_term = self._now_seconds(), route.term
         if not self.is_draining:  # or later commands may wait in the `Rerouter`, and be executed
             drop_abandoned(route, self._tickets)
 
@@ -170,23 +170,22 @@ class KvRouter(Router):
         loaded = [route for route in self._busy if has_backlog(route, now_seconds)]
         return max([0.0] + [route.queue.waited_seconds for route in loaded])
 
-    def _is_in_vain(self, group: int, source: CommandSource, ahead_count: int) -> bool:
+    def _is_queue_too_long(self, group: int, ahead_count: int, gives_up_before: GivesUp) -> bool:
         route, now_seconds = self._routes.get(group), self._now_seconds()
         if route is None or not has_backlog(route, now_seconds):
             return False
         seconds = expected_seconds(route, ahead_count)
-        if not (seconds and source.gives_up_before(now_seconds + seconds)):
+        if not (seconds and gives_up_before(now_seconds + seconds)):
             return False
         if route.outstanding:
             route.outstanding[-1].is_full = True  # only refusals keep the queue short
         self._pace.refused_seconds = now_seconds
-        self.round_trips.note_overload(now_seconds)
         return True
 
     def _end_waits(self, route: Route, due_seconds: float) -> None:
         if has_backlog(route, due_seconds):
             if is_standing(route):
-                self.round_trips.note_overload(due_seconds)
+                self.overload.note_overload(due_seconds)
                 sweep(route, self._pace, due_seconds)
             return
         carry_over(route, due_seconds)
@@ -447,7 +446,7 @@ class KvRouter(Router):
             seconds *= _STEPS
         else:
             self._pace.learn(outbound, now_seconds)
-        self.round_trips.note(seconds, now_seconds)
+        self.overload.note_round_trip(seconds, now_seconds)
 
     def _request_in_place(self, outbound: OutboundBatch) -> Batch:
         assert self.follower_reads is not None, "it has chosen the batch"

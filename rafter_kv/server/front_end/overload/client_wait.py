@@ -1,11 +1,14 @@
-"""How long a client has waited for its replies, and whether it will go on waiting."""
+"""Tracks how long one client has waited for its replies, and whether it will go on waiting.
+
+When the client closes, `Patience` learns from its wait. While it is open, `Patience` predicts
+whether it gives up before a reply can come.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import final
 
-from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.overload.patience import (
     CLOSE_SECONDS,
@@ -41,9 +44,7 @@ class ClientWait:
         """Begin to wait for the next replies of a pipeline."""
         self._asked_seconds = self._now_seconds()
 
-    def note_close(
-        self, connection: ClientConnection, flow: FlowControl, gets_replies: bool
-    ) -> None:
+    def note_close(self, connection: ClientConnection, gets_replies: bool) -> None:
         """Record that the client has closed, or shut down its sending side."""
         if self._closed_after_seconds >= 0:
             return
@@ -52,22 +53,20 @@ class ClientWait:
         if is_waiting and _may_time_out(connection):
             now_seconds = self._now_seconds()
             self._closed_after_seconds = now_seconds - self._asked_seconds
-            connection.front_end.clients.patience.note_close(
+            connection.front_end.clients.overload.patience.note_close(
                 self._application_of(connection), self._closed_after_seconds, now_seconds
             )
             # A paused socket reports a close late, even one that came with the request.
-            read_seconds = flow.event_loop().time() - flow.resumed_seconds
+            read_seconds = connection.reading_seconds()
             has_waited = min(self._closed_after_seconds, read_seconds) >= TIMEOUT_SECONDS_MIN
-            if has_waited and gets_replies and not flow.is_paused:
+            if has_waited and gets_replies and not connection.is_reading_paused:
                 self.abandoned_seconds = self._asked_seconds
 
-    def is_in_vain(
-        self, connection: ClientConnection, flow: FlowControl, answer_seconds: float
-    ) -> bool:
+    def is_in_vain(self, connection: ClientConnection, answer_seconds: float) -> bool:
         """See `CommandSource.gives_up_before`. A yes holds for all input up to now."""
         if self._is_in_vain or not _may_time_out(connection):
             return self._is_in_vain and connection.blocked is None
-        patience = connection.front_end.clients.patience
+        patience = connection.front_end.clients.overload.patience
         application, now_seconds = self._application_of(connection), self._now_seconds()
         if self._closed_after_seconds >= 0:
             self._is_in_vain = patience.has_given_up(
@@ -80,8 +79,7 @@ class ClientWait:
             self._is_in_vain = patience.will_give_up(
                 application, self._opened_seconds, answer_seconds - asked_seconds, now_seconds
             )
-            watch = flow.open_watch if self._is_in_vain and flow.is_paused else None
-            if watch is not None and watch.has_closed():  # which a paused socket does not report
+            if self._is_in_vain and connection.has_unread_close():
                 self._closed_after_seconds = now_seconds - asked_seconds
                 self._is_in_vain = patience.has_given_up(
                     application, self._closed_after_seconds, now_seconds
@@ -90,7 +88,7 @@ class ClientWait:
 
     def patience_seconds(self, connection: ClientConnection) -> float:
         """See `ClientConnection`."""
-        return connection.front_end.clients.patience.usable_seconds(
+        return connection.front_end.clients.overload.patience.usable_seconds(
             self._application_of(connection)
         )
 

@@ -1,42 +1,88 @@
-"""How long a shard's batches take. Windows allow for that time, since they cannot shorten it."""
+"""The overload state of one shard: whether it is overloaded, and whether a request waits in vain.
+
+The router reports what it sees of its leaders: round trips, standing queues and failovers.
+Connections and listeners read that state. The package's header explains the rules.
+"""
 
 from collections.abc import Callable
-from typing import Final, final
+from typing import Final, TypeAlias, final
 
-from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+from rafter_core.sessions.outcome import RequestOutcome, Status
+from rafter_kv.server.front_end.overload.patience import Patience
+from rafter_kv.server.front_end.overload.refusal_pace import RefusalPace
+from rafter_kv.server.front_end.overload.turns import Turns
 
-_PERIOD_SECONDS: Final = 0.5
+OVERLOADED: Final = RequestOutcome(
+    Status.REFUSED,
+    "-BUSY The server is overloaded, and cannot answer before this client's timeout; "
+    "nothing was executed",
+)
+ABANDONED: Final = RequestOutcome(
+    Status.UNAVAILABLE,
+    "-CLUSTERDOWN The client closed its connection while a group had no leader; "
+    "nothing was executed",
+)
+_OVERLOAD_SECONDS: Final = 0.5
+"""A shard counts as overloaded for this long after the last sign of it."""
+_TRIP_PERIOD_SECONDS: Final = 0.5
+
+GivesUp: TypeAlias = Callable[[float], bool]
+"""Returns whether a client gives up before a point in time: `CommandSource.gives_up_before`."""
 
 
 @final
-class RoundTrips:
-    """The router notes each answered batch, and the connections read `seconds`."""
+class OverloadControl:
+    """One per shard. Its times are those of the shard's monotonic clock."""
 
     __slots__ = (
-        "_end_seconds", "_period_max", "failover_seconds", "is_in_vain", "overload_end_seconds",
-        "seconds",
+        "_overload_end_seconds", "_period_end_seconds", "_period_max_seconds", "failover_seconds",
+        "is_queue_too_long", "patience", "refusals", "trip_seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.seconds = 0.0
-        """The longest round trip of the last two periods in which there were any."""
-        self.overload_end_seconds = float("-inf")
-        """The shard counts as overloaded until then."""
+        self.patience = Patience()
+        self.refusals = RefusalPace()
+        self.trip_seconds = 0.0
+        """The longest round trip of a batch in the last two periods that had any. Windows allow
+        for that time, since they cannot shorten it."""
         self.failover_seconds = float("-inf")
         """When commands last waited for a group to get a leader."""
-        self.is_in_vain: Callable[[int, CommandSource, int], bool] = lambda *_: False
-        """Set by the router: whether a group would answer a new request too late for its client,
-        after its queue and a number of further commands."""
-        self._period_max = self._end_seconds = 0.0
+        self.is_queue_too_long: Callable[[int, int, GivesUp], bool] = lambda *_: False
+        """Set by the router: whether a group would answer too late for a client, after its queue
+        and a number of further commands."""
+        self._overload_end_seconds = float("-inf")
+        self._period_max_seconds = self._period_end_seconds = 0.0
+
+    def is_overloaded(self, now_seconds: float) -> bool:
+        """Return whether commands have just queued for a saturated leader, or were refused."""
+        return now_seconds < self._overload_end_seconds
+
+    def would_wait_in_vain(
+        self, group: int, count: int, gives_up_before: GivesUp, turns: Turns, now_seconds: float
+    ) -> bool:
+        """Return whether the client of `count` new commands would give up before their replies.
+
+        The commands wait for a turn, and then for the leader of `group`. The caller must refuse
+        them after a yes, which also marks the shard as overloaded.
+        """
+        answer_seconds = now_seconds + turns.standing_seconds + self.trip_seconds
+        is_in_vain = turns.standing_seconds > 0 and gives_up_before(answer_seconds)
+        # The requests that wait for a turn will queue first. They are assumed to be like this one.
+        if is_in_vain or self.is_queue_too_long(
+            group, turns.waiting_count * count, gives_up_before
+        ):
+            self.note_overload(now_seconds)
+            return True
+        return False
 
     def note_overload(self, now_seconds: float) -> None:
         """Record that commands queue for a saturated leader."""
-        self.overload_end_seconds = now_seconds + _PERIOD_SECONDS
+        self._overload_end_seconds = now_seconds + _OVERLOAD_SECONDS
 
-    def note(self, seconds: float, now_seconds: float) -> None:
-        """Take a round trip that has just ended."""
-        if now_seconds >= self._end_seconds:
-            self.seconds, self._period_max = self._period_max, 0.0
-            self._end_seconds = now_seconds + _PERIOD_SECONDS
-        self._period_max = max(self._period_max, seconds)
-        self.seconds = max(self.seconds, seconds)
+    def note_round_trip(self, seconds: float, now_seconds: float) -> None:
+        """Record the time of a batch that has just been answered."""
+        if now_seconds >= self._period_end_seconds:
+            self.trip_seconds, self._period_max_seconds = self._period_max_seconds, 0.0
+            self._period_end_seconds = now_seconds + _TRIP_PERIOD_SECONDS
+        self._period_max_seconds = max(self._period_max_seconds, seconds)
+        self.trip_seconds = max(self.trip_seconds, seconds)

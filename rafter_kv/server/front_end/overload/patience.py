@@ -9,18 +9,6 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from rafter_core.sessions.outcome import RequestOutcome, Status
-
-OVERLOADED: Final = RequestOutcome(
-    Status.REFUSED,
-    "-BUSY The server is overloaded, and cannot answer before this client's timeout; "
-    "nothing was executed",
-)
-ABANDONED: Final = RequestOutcome(
-    Status.UNAVAILABLE,
-    "-CLUSTERDOWN The client closed its connection while a group had no leader; "
-    "nothing was executed",
-)
 CLOSE_SECONDS: Final = 0.1
 """How long a refusal waits, to see whether its client closes without reading."""
 TIMEOUT_SECONDS_MIN: Final = 0.2

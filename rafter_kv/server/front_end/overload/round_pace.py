@@ -8,7 +8,7 @@ from typing import Final, final
 
 from rafter_core.sessions.outcome import RequestOutcome
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
-from rafter_kv.server.front_end.overload.patience import OVERLOADED
+from rafter_kv.server.front_end.overload.control import OVERLOADED
 from rafter_kv.server.front_end.overload.script_costs import ScriptCosts
 from rafter_kv.server.transactions.deadlines import Deadlines
 from rafter_kv.server.transactions.outcomes import EXPIRED
