@@ -257,7 +257,7 @@ CROSS_GROUP = (
     rule(
         "transaction-in-vain",
         "a cross-group transaction starts although its client will not wait for it",
-        (ROUND_PACE + "refusal", "if self._is_moving() and", "if False and"),
+        (ROUND_PACE + "would_wait_in_vain", "= source.gives_up", "= False and source.gives_up"),
         LOAD + "a_burst_is_served_at_capacity_and_ends[across groups]",
     ),
     rule(
@@ -269,7 +269,11 @@ CROSS_GROUP = (
     rule(
         "transaction-of-load-expires",
         "the transactions of a long pipeline time out while others commit",
-        (ROUND_PACE + "renew", "if has_hope and", "if False and"),
+        (
+            TRANSACTIONS + "deadlines:Deadlines.renew_after_waiting",
+            "if has_hope and",
+            "if False and",
+        ),
         SCRIPTS + "a_load_waits_for_a_long_transaction_only_while_that_runs_once",
     ),
     rule(

@@ -21,6 +21,7 @@ from rafter_kv.data.machine.steps import TRANSACTION, keys_of
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.overload.control import OVERLOADED
 from rafter_kv.server.front_end.overload.round_pace import RoundPace
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.deadlines import Deadlines
@@ -220,7 +221,7 @@ class ContentionQueue:
         self._in_flight: dict[Round, None] = {}
         self._interactive: list[Round] = []
         self._obstacles = Obstacles()
-        self.pace = RoundPace(deadlines)
+        self.pace = RoundPace(deadlines.timeout_seconds)
         self._usual_ticks = 0
         self.distances = Distances()
         self._distant: set[int] = set()
@@ -251,10 +252,12 @@ class ContentionQueue:
         took_ms = self._groups.lanes.now_ms() - round_.began_ms
         if outcome.status is Status.DONE:
             round_.commit_seconds = took_ms / 1000
-            self.pace.note_commit(took_ms / 1000, len(members) if round_.is_interactive else 0)
+            self._deadlines.committed_seconds = now_seconds = self._deadlines.now_seconds()
+            interactive_count = len(members) if round_.is_interactive else 0
+            self.pace.note_commit(took_ms / 1000, interactive_count, now_seconds)
         elif outcome.status is Status.CONFLICT:
             for member in members:
-                self.pace.renew(member.transaction, round_.is_interactive)
+                self._deadlines.renew_after_waiting(member.transaction, round_.is_interactive)
         linger_ms = min(took_ms // 4, LINGER_MS_MAX)
         is_crowded = bool(members) and round_.expected > 2 and not members[0].watched
         if linger_ms > 0 and is_crowded and self._call_later is not None:
@@ -300,10 +303,17 @@ class ContentionQueue:
 
     def _refuses(self, member: Member, commit_seconds: float) -> bool:
         """End a member that has waited for too long; return whether it has."""
-        refusal = self.pace.refusal(member.transaction, member.division is None, commit_seconds)
-        if refusal is not None:
-            member.transaction.finish(refusal)
-        return refusal is not None
+        deadlines, transaction = self._deadlines, member.transaction
+        if deadlines.has_recent_commit() and self.pace.would_wait_in_vain(
+            transaction.source, commit_seconds, deadlines.now_seconds()
+        ):
+            transaction.finish(OVERLOADED)
+            return True
+        deadlines.renew_after_waiting(transaction, member.division is None)
+        is_expired = deadlines.is_expired(transaction)
+        if is_expired:
+            transaction.finish(EXPIRED)
+        return is_expired
 
     def _learn(self, round_: Round, outcome: RequestOutcome) -> None:
         if outcome.status is Status.DONE:
@@ -322,7 +332,7 @@ class ContentionQueue:
 
     def _enqueue(self, member: Member) -> None:
         if member.is_patient:
-            self.pace.renew(member.transaction, True)
+            self._deadlines.renew_after_waiting(member.transaction, True)
         if self._deadlines.is_expired(member.transaction):
             self._settle(member.transaction, EXPIRED)
             return

@@ -48,8 +48,6 @@ from rafter_kv.server.transactions.single_group import UnitResults, as_block, se
 from rafter_kv.server.transactions.static_commit import StaticCommit
 from rafter_kv.server.transactions.versioned_reads import VersionedReads
 
-PHASE_SECONDS_MIN: Final = 4.0
-"""Backups and large transactions have the timeout, or at least this, for each of their phases."""
 _HEADERS_MAX: Final = 3
 """The commands that precede those of a transaction in its batch."""
 
@@ -292,7 +290,7 @@ class Coordinator:
         commit.is_shared, commit.distances = len(members) > 1, self._queue.distances
         is_long = members[0].is_large or len(members[0].transaction.steps) > STEPS_AT_ONCE_MAX
         if divisions[0].is_administrative or is_long:
-            commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
+            commit.phase_seconds = self.deadlines.phase_seconds
         clients = [each.transaction.source for each in members]
         commit.begin(min([each.transaction.deadline_seconds for each in members]), clients)
 

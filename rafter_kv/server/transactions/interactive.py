@@ -52,8 +52,6 @@ from rafter_kv.slots import slot_of
 
 _CONFLICTS_MAX: Final = 6
 """After this many attempts it locks whole groups, since its keys keep changing."""
-_RENEWALS_MAX: Final = 8
-"""How often a long-running transaction gets a new deadline."""
 _SHARE_OF_TIMEOUT: Final = 8
 """After 1/N of the timeout, the remaining members wait for the next commit."""
 _GUESSING_STEPS_MIN: Final = 4
@@ -312,7 +310,7 @@ class _InteractiveCommit:
                 self._runner.run(data, member)
             finally:
                 self._executing = None
-                if deadlines.now_seconds() - began_seconds > deadlines.timeout_seconds / 2:
+                if deadlines.has_run_long(began_seconds):
                     self._renew_deadline(member)
             if self._has_dropped_member:  # the workspaces hold its writes
                 raise Restart(TOO_LATE)
@@ -323,10 +321,8 @@ class _InteractiveCommit:
             raise Restart(MISPREDICTED) from None
 
     def _renew_deadline(self, member: Member) -> None:
-        """Let a transaction finish that has used its time for running, not for waiting."""
         member.renewals += 1
-        if member.renewals <= _RENEWALS_MAX:
-            self._deadlines.start(member.transaction)
+        self._deadlines.renew_after_running(member.transaction, member.renewals)
 
     def _commit(self, participants: Participants) -> None:
         members = self._round.members

@@ -118,6 +118,6 @@ def unpack_round(data: bytes, deadlines: Deadlines) -> Round | None:
         transaction = Transaction(nobody, steps)
         transaction.user, transaction.is_atomic = user, is_atomic
         transaction.watched = {(database, key): token for database, key, token in watched}
-        transaction.deadline_seconds = deadlines.now_seconds() + seconds
+        deadlines.resume(transaction, seconds)
         round_.members.append(Member(transaction, None))
     return round_

@@ -19,6 +19,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import REPLY_LOST, CommandS
 from rafter_kv.server.front_end.in_flight.transaction import End
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.transactions.commit import Answer, Commit, Lane
+from rafter_kv.server.transactions.deadlines import FINISH_PHASES
 from rafter_kv.server.transactions.division import GroupPart
 from rafter_kv.server.transactions.outcomes import DONE, EXPIRED, TOO_MANY
 from rafter_kv.server.transactions.sharing import Distances
@@ -29,8 +30,6 @@ LOCKED_WAIT_MILLISECONDS: Final = 2000
 _COMMANDS_PER_LEASE_SECOND: Final = 4096
 """Renewals wait behind long steps, and a participant that finishes by itself returns no results."""
 _LEASE_SECONDS_MAX: Final = 16
-_FINISH_PHASES: Final = 2
-"""All participants execute their commands in this phase, maybe on one core."""
 _CONTENDED_MILLISECONDS: Final = 1000
 """For so long after a conflict, transactions that begin with that group lock it first."""
 
@@ -179,7 +178,7 @@ class StaticCommit:
         else:
             if self.phase_seconds:  # the results are lost unless it waits for them
                 self._lane.deadline_seconds = (
-                    self._now_seconds() + _FINISH_PHASES * self.phase_seconds
+                    self._now_seconds() + FINISH_PHASES * self.phase_seconds
                 )
             places = {group: part.places for group, part in parts.items()}
             self._awaited, self._then = self._commit.finish(places, is_awaited=True), self._finished

@@ -80,7 +80,7 @@ class Transaction:
         self.deadline_seconds = 0.0
         """It does not start after this time. If 0, the coordinator sets it."""
         self.renewed_seconds = 0.0
-        """By how much its deadline was put off while it queued: see `RoundPace`."""
+        """By how much its deadline was put off while it queued: see `Deadlines`."""
         self.is_atomic = False
         """Whether a refusal of one command refuses all, as in a MULTI."""
         self.is_small = False

@@ -54,6 +54,13 @@ def test_a_malformed_request_is_declined(step: Any) -> None:
     assert unpack_round(packed, Deadlines(float, 4.0)) is None
 
 
+def test_a_relocated_transaction_keeps_the_time_that_it_has_left() -> None:
+    packed = msgspec.msgpack.encode([(1.5, b"", False, [], [(0, [b"GET", b"a"])])])
+    round_ = unpack_round(packed, Deadlines(lambda: 100.0, 4.0))
+    assert round_ is not None
+    assert round_.members[0].transaction.deadline_seconds == 101.5
+
+
 def test_a_node_that_has_not_learned_the_feature_level_declines() -> None:
     packed = msgspec.msgpack.encode([(9.0, b"", False, [], [(0, COUNT)])])
     with connected(level=1) as client:

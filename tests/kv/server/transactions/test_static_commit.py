@@ -81,7 +81,7 @@ class Lanes(FakeLanes):
 class Across:
     """A transaction of the groups 3, 5 and, if there are three, 4."""
 
-    def __init__(self, *groups: int, command: bytes = b"GET") -> None:
+    def __init__(self, *groups: int, command: bytes = b"GET", phase_seconds: float = 0.0) -> None:
         self.front = FakeFrontEnd()
         self.lanes = self.front.lanes = Lanes(self.front)
         self.places = Places(FakeConnection(), len(groups))
@@ -92,7 +92,9 @@ class Across:
             words = [command, b"%d" % group, *([b"v"] if command == b"SET" else [])]
             parts[group].add(words, self.places, position)
         self.now_seconds = 0.0
-        StaticCommit(self.lanes, parts, self.outcomes.append, lambda: self.now_seconds).begin(4.0)
+        commit = StaticCommit(self.lanes, parts, self.outcomes.append, lambda: self.now_seconds)
+        commit.phase_seconds = phase_seconds
+        commit.begin(4.0)
 
 
 def test_home_decides_after_the_others_have_locked_their_keys() -> None:
@@ -135,6 +137,14 @@ def test_it_is_not_decided_after_its_deadline() -> None:
     across.now_seconds = 4.0
     across.lanes.answer()
     assert (across.outcomes, across.lanes.answer()) == ([TOO_LATE], [(3, [FINISH, b"1", b"0"])])
+
+
+def test_a_large_commit_has_time_for_each_phase() -> None:
+    across = Across(3, 5, phase_seconds=4.0)
+    across.now_seconds = 4.0
+    across.lanes.answer()
+    ((group, step),) = across.lanes.answer()
+    assert (group, step[0]) == (5, DECIDE)
 
 
 def test_without_an_answer_to_a_lock_request_nothing_is_executed() -> None:
