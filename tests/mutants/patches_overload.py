@@ -12,6 +12,7 @@ ROUTING = "rafterd.kv_service.router."
 ACCEPT_QUEUE = "rafterd.serving.accept_queue:AcceptQueue."
 BACKLOG = ROUTING + "backlog:"
 BATCH_PACE = ROUTING + "batch_pace:BatchPace."
+BULK_LOAD = OVERLOAD + "bulk_load:note_pipeline"
 CONTROL = OVERLOAD + "control:OverloadControl."
 LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
 PATIENCE = OVERLOAD + "patience:"
@@ -66,29 +67,25 @@ LOADERS = (
     rule(
         "full-window-makes-no-loader",
         "a pipeline beyond its window times out in the queue",
-        (CONNECTION + "dispatcher:CommandDispatcher.dispatch", "is_loading = True", "is_loading"),
+        (BULK_LOAD, "event is PipelineEvent.WINDOW_FULL or ", ""),
         SLOW + "long_pipelines_of_few_bytes_only_wait[beyond the window]",
     ),
     rule(
         "held-pipeline-makes-no-loader",
         "a long pipeline that stops before its window is full times out in the queue",
-        (
-            CONNECTION + "dispatcher:CommandDispatcher.dispatch",
-            "|= len(commands) > COMMANDS_FIRST",
-            "|= False",
-        ),
+        (BULK_LOAD, "event is PipelineEvent.HELD or ", ""),
         SLOW + "long_pipelines_of_few_bytes_only_wait[with stops]",
     ),
     rule(
         "divided-scripts-make-no-loader",
         "a pipeline whose scripts need several transactions times out in the queue",
-        (CONNECTION + "dispatcher:submit_scripts", "is_loading = True", "is_loading"),
+        (BULK_LOAD, " or event is PipelineEvent.SCRIPTS_DIVIDED", ""),
         SLOW + "scripts_that_exceed_one_transaction_only_wait",
     ),
     rule(
         "long-read-makes-no-loader",
         "a long pipeline is not recognized before it is parsed",
-        (CONNECTION + "request_reader:_is_long_pipeline", "count * len(data)", "0"),
+        (CONNECTION + "request_reader:_estimate_count", "count * len(data)", "0"),
         LOAD + "a_long_pipeline_that_stops_on_its_way_only_waits",
     ),
     rule(
@@ -96,31 +93,27 @@ LOADERS = (
         "a client with a large value waits beyond its timeout",
         (
             CONNECTION + "request_reader:RequestReader._parse_chunks",
-            "_is_long_pipeline(flow.unparsed)",
-            "True",
+            "_estimate_count(flow.unparsed)",
+            "len(flow.unparsed)",
         ),
         EVENTS + "large_values_make_no_long_pipeline",
     ),
     rule(
         "multiplexing-makes-no-loader",
         "a connection with many unanswered requests times out in the queue",
-        (REPLY_QUEUE + "begin_slot", "len(self.slots) >= _LOADING_SLOTS", "False"),
+        (BULK_LOAD, "count >= _LOADING_SLOTS", "False"),
         SLOW + "a_multiplexing_client_waits_like_a_long_pipeline",
     ),
     rule(
         "loader-for-ever",
         "after one long pipeline, a connection's single commands wait beyond their timeout",
-        (
-            CONNECTION + "connection:RespConnection.data_received",
-            "is_loading = False",
-            "is_loading",
-        ),
+        (BULK_LOAD, " and event is not PipelineEvent.ENDED", ""),
         SLOW + "a_connection_keeps_its_timeout_after_a_long_pipeline",
     ),
     rule(
         "migration-forgets-loader",
         "a long pipeline times out after its slots have moved",
-        (ROUTING + "rerouter:Rerouter.advance", "= connection.is_loading", "= False"),
+        (ROUTING + "rerouter:Rerouter.advance", "= connection.only_waits", "= False"),
         SLOW + "a_bulk_load_outlasts_the_migration_of_its_own_slot",
     ),
     rule(
@@ -128,8 +121,8 @@ LOADERS = (
         "a backlog refuses to put back an element that was popped for a closed connection",
         (
             "rafter_kv.server.dispatch.blocking:BlockedCommand._put_back",
-            "is_loading = True",
-            "is_loading = False",
+            "waits_like_load = True",
+            "waits_like_load = False",
         ),
         EVENTS + "an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue",
     ),
@@ -281,7 +274,7 @@ CROSS_GROUP = (
         "the scripts of a long pipeline fail when they have waited in vain for their group",
         (
             TRANSACTIONS + "coordinator:Coordinator._scripts_sent",
-            "transaction.source.is_loading",
+            "transaction.source.only_waits",
             "False",
         ),
         SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",

@@ -62,6 +62,7 @@ from rafter_kv.server.front_end.connection_state import (
 )
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot, SilentSlot
+from rafter_kv.server.front_end.overload.bulk_load import PipelineEvent, note_pipeline
 from rafter_kv.server.front_end.overload.client_wait import ClientWait
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
@@ -240,7 +241,7 @@ class RespConnection(ClientConnection):
         """Execute the commands that `data` completes."""
         self._wait.note_input(_NOT_YET)
         if self.is_loading and not (self._replies.slots or self._flow.has_backlog):
-            self.is_loading = False
+            note_pipeline(self, PipelineEvent.ENDED)
         self._reader.receive(self, data)
         self._wait.note_input(self._turns.now_seconds)  # dispatching has just read the clock
         if self._flow.has_backlog or self._parser.is_mid_request:  # or perhaps not

@@ -60,6 +60,7 @@ from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step
 from rafter_kv.server.front_end.monitoring.client_statistics import ClientStatistics
+from rafter_kv.server.front_end.overload.bulk_load import PipelineEvent, note_pipeline
 from rafter_kv.server.front_end.overload.turns import Turns
 from rafter_kv.server.front_end.overload.window import COMMANDS_FIRST, JOINED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
@@ -158,7 +159,7 @@ class CommandDispatcher:
                 return
             if not self._flow.may_dispatch:
                 self.held, self.held_bytes = commands, request_bytes
-                connection.is_loading = True
+                note_pipeline(connection, PipelineEvent.WINDOW_FULL)
                 self._window_hold = connection.hold(WaitReason.WINDOW)
                 return
             order = self.order
@@ -176,7 +177,7 @@ class CommandDispatcher:
             is_over = count == len(commands) or state.is_held or slot.is_last
             if state.is_held:
                 self.held = commands[count:]
-                connection.is_loading |= len(commands) > COMMANDS_FIRST
+                note_pipeline(connection, PipelineEvent.HELD, len(commands))
             replies.end_slot(slot, count, answered)
             if order is not None:
                 order.end_run(slot)
@@ -520,7 +521,7 @@ def submit_scripts(
         if filled >= 1 or not replies.enter_window(
             slot, at, factor * route.weight_of(commands[at])
         ):
-            connection.is_loading = True
+            note_pipeline(connection, PipelineEvent.SCRIPTS_DIVIDED)
             break
         if route.name in RUNNING_SCRIPTS or (
             joins_writes and route.key_position and route.is_write

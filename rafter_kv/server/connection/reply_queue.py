@@ -24,14 +24,13 @@ from rafter_kv.server.front_end.in_flight.reply_slot import (
     ReplySlot,
     SilentSlot,
 )
+from rafter_kv.server.front_end.overload.bulk_load import PipelineEvent, note_pipeline
 from rafter_kv.server.front_end.overload.window import HEAVY, QUEUE_SECONDS, Window
 
 _monotonic: Final = time.monotonic
 
 COMMAND_BYTES: Final = 256
 """The memory of a parsed command and its place in a slot, besides its bytes."""
-_LOADING_SLOTS: Final = 8
-"""A client with so many slots does not wait for its replies, like a long pipeline."""
 
 
 class ReplyQueue:
@@ -139,8 +138,8 @@ class ReplyQueue:
         slot.database = connection.database
         if not self.commands:
             self.window.begin_pipeline()
-        elif len(self.slots) >= _LOADING_SLOTS:
-            connection.is_loading = True
+        elif not connection.is_loading:
+            note_pipeline(connection, PipelineEvent.OVERLAP, len(self.slots))
         self.slots.append(slot)
         self.commands += count
         self.request_bytes += request_bytes

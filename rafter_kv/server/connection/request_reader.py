@@ -22,7 +22,7 @@ from rafter_kv.server.connection.refusals import refuse_large_requests, refuse_l
 from rafter_kv.server.connection.reply_queue import COMMAND_BYTES, ReplyQueue
 from rafter_kv.server.front_end.connection_state import Client, ConnectionHold, Login, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.overload.window import COMMANDS_FIRST
+from rafter_kv.server.front_end.overload.bulk_load import PipelineEvent, note_pipeline
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
@@ -228,7 +228,8 @@ class RequestReader:
 
     def _parse_chunks(self, connection: ClientConnection) -> Work:
         state, flow = connection.state, self._flow
-        connection.is_loading = connection.is_loading or _is_long_pipeline(flow.unparsed)
+        if not connection.is_loading:
+            note_pipeline(connection, PipelineEvent.LONG_INPUT, _estimate_count(flow.unparsed))
         while flow.unparsed and state.is_open and not state.is_held:
             if connection.is_abandoned():
                 connection.close_after_replies()
@@ -267,13 +268,13 @@ class RequestReader:
         self._replies.end_slot(slot, 1, 1)
 
 
-def _is_long_pipeline(data: bytearray) -> bool:
-    """Estimate from its first chunk whether input has more requests than a first window."""
+def _estimate_count(data: bytearray) -> int:
+    """Estimate the number of requests in some input from its first chunk, rounding up."""
     length = _chunk_length(data)
     if not _NEXT_REQUEST.match(data, length - 2):
-        return False
+        return 1
     count = 1 + len(_NEXT_REQUEST.findall(data, 0, length))
-    return count * len(data) > COMMANDS_FIRST * length
+    return (count * len(data) + length - 1) // length
 
 
 def _chunk_length(data: bytearray) -> int:

@@ -128,7 +128,7 @@ class Member:
     @property
     def is_patient(self) -> bool:
         """Whether it is an interactive part of a long pipeline."""
-        return self.division is None and self.transaction.source.is_loading
+        return self.division is None and self.transaction.source.only_waits
 
     def succeed(self) -> None:
         """End the transaction after its round has committed."""

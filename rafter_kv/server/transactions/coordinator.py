@@ -209,7 +209,7 @@ class Coordinator:
         """Let a loader's scripts that have waited in vain go on waiting, for locks of their own."""
         if results is not None and CROSS_GROUP not in results:
             self._costs.learn(transaction)
-        elif outcome in (TOO_LATE, NOT_STARTED) and transaction.source.is_loading:
+        elif outcome in (TOO_LATE, NOT_STARTED) and transaction.source.only_waits:
             transaction.is_interactive = True
             self.submit(transaction)
             return

@@ -77,7 +77,7 @@ class Deadlines:
 
         A shard does not see the commits of others, so scripts get a few timeouts more in any case.
         """
-        if not transaction.source.is_loading:
+        if not transaction.source.only_waits:
             return
         timeout_seconds = self.timeout_seconds
         blind_seconds = _BLIND_TIMEOUTS_MAX * timeout_seconds if is_interactive else 0.0

@@ -201,4 +201,4 @@ def _are_others(slots: list[Completion]) -> list[bool]:
 
 def _is_loader(slot: Completion) -> bool:
     source = slot.source
-    return isinstance(source, CommandSource) and source.is_loading
+    return isinstance(source, CommandSource) and source.only_waits

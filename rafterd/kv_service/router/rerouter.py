@@ -228,8 +228,8 @@ class Rerouter:
             if connection in busy:  # its backlog may take another route, and would overtake
                 router.is_draining = True
             elif not backlog.in_flight:
-                backlog.source.is_loading = connection.is_loading
-                if connection.is_loading:  # its time in queues does not count
+                backlog.source.waits_like_load = connection.only_waits
+                if connection.only_waits:  # its time in queues does not count
                     backlog.deadline_seconds = 0.0
                 count += self._continue(backlog)
             if not (backlog.in_flight or backlog.waiting):

@@ -63,6 +63,7 @@ class CommandSource:
         "protocol",
         "readonly",
         "trip_seconds_max",
+        "waits_like_load",
     )
 
     def __init__(self, answers_for_shard: bool) -> None:
@@ -71,7 +72,9 @@ class CommandSource:
         """Whether its last blocking command has got data without waiting."""
         self.is_checked = False
         self.is_loading = False
-        """Whether its present pipeline is long, for example longer than its window."""
+        """Whether its present pipeline is a bulk load. Only `note_pipeline` changes it."""
+        self.waits_like_load = False
+        """Set on a source of the server's own, whose commands no queue should refuse."""
         self.new_script_share = 0.0
         """The estimate for unknown scripts while it keeps sending such: see `ScriptCosts`."""
         self.trip_seconds_max = UNLIMITED
@@ -84,6 +87,11 @@ class CommandSource:
         self.protocol = 2
         self.readonly = False
         """Whether it has sent READONLY, as cluster clients do at replicas."""
+
+    @property
+    def only_waits(self) -> bool:
+        """Whether time in queues does not count against its commands, while leaders progress."""
+        return self.is_loading or self.waits_like_load
 
     def slot_completed(self, slot: ReplySlot) -> None:
         """Handle a slot that has all its replies. Called by `ReplySlot.complete`."""
