@@ -17,10 +17,11 @@ from rafter_core.sessions.completion import Completion
 from rafter_kv.resp.reply_encoding import memory_bytes
 from rafter_kv.server.front_end.client_memory import WINDOW_BYTES, ClientMemory, MemoryHolder
 from rafter_kv.server.front_end.in_flight.reply_slot import TOO_LARGE_TO_SHARE, SharedSource
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.multiraft.engine.interfaces import Buggify
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.command_queue import CommandQueue
-from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.outbound import Route
 from rafterd.multiraft.routing.requests import ReplyLimit, Request
 
 BATCH_REPLY_BYTES: Final = 4 << 20
@@ -89,7 +90,7 @@ class DeferredReads:
         self.waiting: dict[int, tuple[float, int, list[bytes]]] = {}
         """By identity: when a command is due, the size of its reply, and the command."""
 
-    def set_limit(self, outbound: OutboundBatch, batches: int, may_overlap: bool) -> None:
+    def set_limit(self, outbound: KvBatch, batches: int, may_overlap: bool) -> None:
         """Give a new batch with reads its limit. So many `batches` of the router are in flight."""
         slots, commands, waiting = outbound.slots, outbound.batch.commands, self.waiting
         writes = outbound.batch.write_positions
@@ -132,7 +133,7 @@ class DeferredReads:
             outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
             outbound.final_positions = {*final, *shared} if final or shared else ()
 
-    def requeue(self, outbound: OutboundBatch, results: list[Any], now_seconds: float) -> set[int]:
+    def requeue(self, outbound: KvBatch, results: list[Any], now_seconds: float) -> set[int]:
         """Queue the reads that an answered batch has deferred again; return their positions."""
         marked = {at for at, each in enumerate(results) if is_deferred(each)}
         if marked:
@@ -163,14 +164,14 @@ class DeferredReads:
         outbound.route.queue.put_first(again)
         return positions
 
-    def arrange(self, route: Route, now_seconds: float, is_urgent: bool) -> int:
+    def arrange(self, route: KvRoute, now_seconds: float, is_urgent: bool) -> int:
         """Move the commands that may be sent to the front of a queue, and return their number.
 
         With `is_urgent`, nothing waits for memory.
         """
         waiting, commands = self.waiting, route.queue.commands
         found = [(waiting[id(x)], at) for at, x in enumerate(commands) if id(x) in waiting]
-        total_bytes = sum([each.granted_bytes for each in route.outstanding])
+        total_bytes = sum([each.granted_bytes for each in route.batches])
         has_turn = now_seconds >= self._retry_seconds
         granted: dict[object, int] = {}
         ends: dict[object, int] = {}  # the position from which a connection's commands wait
@@ -191,7 +192,7 @@ class DeferredReads:
         is_ready = not (source.state.is_gone or source.is_behind)
         return is_ready and self.memory.admits(source, size_bytes)
 
-    def abandoned_in(self, route: Route) -> list[bool]:
+    def abandoned_in(self, route: KvRoute) -> list[bool]:
         """Return which commands of a queue are deferred reads that no client waits for."""
         return [
             id(command) in self.waiting and cast("MemoryHolder", slot.source).state.is_gone
@@ -214,10 +215,10 @@ def _are_of_clients(slots: list[Any]) -> bool:
     return True
 
 
-def would_overtake(route: Route) -> bool:
+def would_overtake(route: KvRoute) -> bool:
     """Return whether the next batch has a connection with a read in flight that may be deferred."""
     sources: set[object] | None = None
-    for each in route.outstanding:
+    for each in route.batches:
         if each.limit is None:
             continue
         if sources is None:

@@ -52,7 +52,7 @@ WINDOWS = (
     rule(
         "window-excused-by-own-work",
         "a window stays large because its own transactions make the round trips long",
-        (ROUTER + "_note_answer", "trip_seconds_max = route.idle_seconds", "trip_seconds_max"),
+        (ROUTER + "_learn_times", "trip_seconds_max = route.idle_seconds", "trip_seconds_max"),
         SLOW + "the_transactions_of_a_long_pipeline_shrink_although_they_prolong_all_round_trips",
     ),
     rule(
@@ -446,7 +446,7 @@ FAILOVERS = (
         "quick-election-unnoticed",
         "commands of clients that have given up behind a silent leader go to its successor",
         (
-            "rafterd.multiraft.routing.outbound:Route.has_new_term",
+            "rafterd.kv_service.kv_route:KvRoute.has_new_term",
             "0 <= self.waiting_term <",
             "0 >",
         ),

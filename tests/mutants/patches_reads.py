@@ -82,7 +82,7 @@ MUTANTS = (
         "a write is sent while an earlier read of its connection waits at the follower",
         (
             Change(
-                "rafterd.multiraft.routing.outbound:Route.is_reading_locally",
+                "rafterd.kv_service.kv_route:KvRoute.is_reading_locally",
                 "bool(batches)",
                 "False",
             ),

@@ -181,7 +181,7 @@ MUTANTS = (
         "a batch is sent behind those that the leader is handing back",
         (
             Change(
-                "rafterd.multiraft.routing.outbound:Route.is_being_recalled",
+                "rafterd.kv_service.kv_route:KvRoute.is_being_recalled",
                 "last.wanted_attempt == last.attempt",
                 "False",
             ),

@@ -7,7 +7,8 @@ that a leader may have received is never dropped. See `CommandSource.is_abandone
 from rafter_core.sessions.completion import Completion
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.server.front_end.overload.control import ABANDONED
-from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
+from rafterd.multiraft.routing.outbound import OutboundBatch
 
 
 def is_abandoned(slot: Completion) -> bool:
@@ -15,13 +16,13 @@ def is_abandoned(slot: Completion) -> bool:
     return isinstance(slot, Replies) and slot.is_abandoned()
 
 
-def drop_abandoned(route: Route, tickets: dict[int, OutboundBatch]) -> None:
+def drop_abandoned(route: KvRoute, tickets: dict[int, OutboundBatch]) -> None:
     """Fail those in the queue, and in the last batches if no attempt can have been executed.
 
     The other commands of these batches return to the queue. A connection loses its last commands
     on the route, so none is executed without those before it.
     """
-    batches, count = route.outstanding, 0
+    batches, count = route.batches, 0
     for at, outbound in enumerate([*batches][::-1]):
         if not _is_unsent(outbound):
             break
@@ -36,11 +37,11 @@ def drop_abandoned(route: Route, tickets: dict[int, OutboundBatch]) -> None:
     route.queue.fail_chosen(_are_abandoned(route.queue.slots), ABANDONED)
 
 
-def _is_unsent(outbound: OutboundBatch) -> bool:
+def _is_unsent(outbound: KvBatch) -> bool:
     """Return whether a batch may be taken apart. The direct requests of a lane never queue."""
     if outbound.target is not None or outbound.poisoned or outbound.is_local:
         return False
-    return outbound.route.main is not None if outbound.is_read else not outbound.unresolved
+    return outbound.kv_route.main is not None if outbound.is_read else not outbound.unresolved
 
 
 def _are_abandoned(slots: list[Completion]) -> list[bool]:

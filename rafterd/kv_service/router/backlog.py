@@ -15,10 +15,11 @@ from rafter_core.sessions.completion import Completion
 from rafter_kv.data.machine.steps import NOT_STARTED
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Gather
 from rafter_kv.server.front_end.overload.control import OVERLOADED
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace
 from rafterd.kv_service.router.bystanders import Owners
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
-from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.outbound import OutboundBatch
 from rafterd.multiraft.routing.requests import LATE_SHARE
 
 _BACKLOG_SHARE: Final = 0.5
@@ -35,29 +36,29 @@ _PASSING_SHARE_MAX: Final = 0.5
 """Others pass the loaders only if they leave them the rest of the next batch."""
 
 
-def has_backlog(route: Route, now_seconds: float) -> bool:
+def has_backlog(route: KvRoute, now_seconds: float) -> bool:
     """Return whether commands wait on a route because of load."""
     return now_seconds < route.backlog_seconds + _BACKLOG_SHARE * route.timeout.seconds
 
 
-def grant_time(outbound: OutboundBatch, now_seconds: float) -> None:
+def grant_time(outbound: KvBatch, now_seconds: float) -> None:
     """Give a batch of a backlog time to finish, so that its outcome is not in doubt.
 
     Each keepalive renews that time, until the batch itself has taken the whole timeout.
     """
-    route = outbound.route
+    route = outbound.kv_route
     seconds = route.timeout.seconds
     if not _is_loader(outbound.slots[0]):
         seconds = min(seconds, max(_GRACE_SHARE * seconds, _GRACE_BATCHES * route.batch_seconds))
     outbound.start_late(min(now_seconds + seconds, outbound.formed_seconds + route.timeout.seconds))
 
 
-def awaits_recall(route: Route, now_seconds: float) -> bool:
+def awaits_recall(route: KvRoute, now_seconds: float) -> bool:
     """Return whether overdue batches wait for locks at a saturated leader, or for a loader.
 
     It hands them back once the batches before them have run, so their outcome will be known.
     """
-    first, timeout_seconds = route.outstanding[0], route.timeout.seconds
+    first, timeout_seconds = route.batches[0], route.timeout.seconds
     if route.main is None or now_seconds >= route.locked_seconds + _GRACE_SHARE * timeout_seconds:
         return False
     end_seconds = first.formed_seconds + timeout_seconds
@@ -66,7 +67,7 @@ def awaits_recall(route: Route, now_seconds: float) -> bool:
     return has_backlog(route.main, first.formed_seconds) and now_seconds < end_seconds
 
 
-def expected_seconds(route: Route, ahead_count: int) -> float:
+def expected_seconds(route: KvRoute, ahead_count: int) -> float:
     """Estimate the wait of a new command in a backlog; 0 if the next batch is likely to take it.
 
     `ahead_count` commands will join the queue before it.
@@ -80,12 +81,12 @@ def expected_seconds(route: Route, ahead_count: int) -> float:
     return _STANDING_SECONDS + (1 + flights) * route.batch_seconds
 
 
-def is_standing(route: Route) -> bool:
+def is_standing(route: KvRoute) -> bool:
     """Return whether the queue of a route with a backlog is more than a short peak."""
     return route.queue.waited_seconds >= min(_STANDING_SECONDS, route.timeout.seconds / 2)
 
 
-def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
+def sweep(route: KvRoute, pace: BatchPace, now_seconds: float) -> None:
     """Apply the rules above to a standing queue."""
     queue, timeout_seconds = route.queue, route.timeout.seconds
     if now_seconds < route.sweep_seconds:
@@ -110,7 +111,7 @@ def sweep(route: Route, pace: BatchPace, now_seconds: float) -> None:
             queue.postpone_others(are_others)
 
 
-def carry_over(route: Route, now_seconds: float) -> None:
+def carry_over(route: KvRoute, now_seconds: float) -> None:
     """Renew the deadlines that loaders have used up while their leader made progress.
 
     It may be stalled or lost by now, and they wait for that about as long as a new command would.
@@ -122,7 +123,7 @@ def carry_over(route: Route, now_seconds: float) -> None:
             queue.postpone_others(_are_others(queue.slots))
 
 
-def note_progress(route: Route, owners: Owners, now_seconds: float) -> None:
+def note_progress(route: KvRoute, owners: Owners, now_seconds: float) -> None:
     """Give the loaders in flight the whole timeout again: their leader has ended a command.
 
     The others in flight get a part of it, so that load leaves no outcome in doubt.
@@ -139,14 +140,12 @@ def note_progress(route: Route, owners: Owners, now_seconds: float) -> None:
             each.prolong(now_seconds)
 
 
-def requeue_late(
-    late: OutboundBatch, tickets: dict[int, OutboundBatch], now_seconds: float
-) -> bool:
+def requeue_late(late: KvBatch, tickets: dict[int, OutboundBatch], now_seconds: float) -> bool:
     """Queue the batches of a route again, if the leader has handed back one with loaders.
 
     None of them was executed, since they follow a gap in their session. Returns whether it did.
     """
-    route = late.route
+    route = late.kv_route
     batches = route.outstanding
     is_moving = now_seconds < route.progress_seconds + _BACKLOG_SHARE * route.timeout.seconds
     if not is_moving or late.unresolved or late is not batches[0]:
@@ -166,7 +165,7 @@ def requeue_late(
     return True
 
 
-def _refuse_hopeless(route: Route, pace: BatchPace, answer_seconds: float) -> None:
+def _refuse_hopeless(route: KvRoute, pace: BatchPace, answer_seconds: float) -> None:
     """Refuse the commands whose clients will not wait until `answer_seconds`."""
     slots = route.queue.slots
     if pace.fitting(route.queue.commands, min(len(slots), BATCH_COMMANDS_MAX)) == len(slots):

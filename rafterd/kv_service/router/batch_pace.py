@@ -13,9 +13,9 @@ from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.results import Arguments, word_at
+from rafterd.kv_service.kv_route import KvBatch
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.group_service import KEEPALIVE_MILLISECONDS
-from rafterd.multiraft.routing.outbound import OutboundBatch
 from rafterd.multiraft.routing.requests import Reply
 
 WORK_SECONDS: Final = 0.1
@@ -87,9 +87,9 @@ class BatchPace:
         self._shares[kind] = first
         return first
 
-    def learn(self, outbound: OutboundBatch, now_seconds: float) -> None:
+    def learn(self, outbound: KvBatch, now_seconds: float) -> None:
         """Adjust the shares to a batch that is answered now."""
-        route, seconds = outbound.route, now_seconds - outbound.formed_seconds
+        route, seconds = outbound.kv_route, now_seconds - outbound.formed_seconds
         work_seconds = outbound.work_seconds
         if outbound.reported_seconds:
             work_seconds += min(now_seconds - outbound.reported_seconds, _KEEPALIVE_SECONDS / 2)
@@ -115,7 +115,7 @@ class BatchPace:
         elif outbound.share and (outbound.named is None or work_seconds < target_seconds):
             self._grow(outbound, _GROWTH_UNDER_LOAD if is_loaded else _GROWTH)
 
-    def _shrink(self, outbound: OutboundBatch, named: list[int], factor: float) -> None:
+    def _shrink(self, outbound: KvBatch, named: list[int], factor: float) -> None:
         """Blame the kinds that the leader has named, unless one command stood out from its kind."""
         commands = outbound.batch.commands
         counts = _count_kinds(commands)
@@ -127,7 +127,7 @@ class BatchPace:
                 share = min(1.0, factor / (count * outbound.batches_in_flight))
                 self._shares[kind] = max(self._share_of(kind), share)
 
-    def _grow(self, outbound: OutboundBatch, growth: float) -> None:
+    def _grow(self, outbound: KvBatch, growth: float) -> None:
         """Let the next batch be `growth` times as large as what was in flight with this one."""
         factor = growth * min(1.0, outbound.share * outbound.batches_in_flight)
         if factor > 1.0:
@@ -137,7 +137,7 @@ class BatchPace:
                 self._shares[kind] = share if share * BATCH_COMMANDS_MAX > 1.0 else 0.0
 
 
-def note_work(outbound: OutboundBatch, reply: Reply, at: int, now_seconds: float) -> None:
+def note_work(outbound: KvBatch, reply: Reply, at: int, now_seconds: float) -> None:
     """Take a keepalive or page that names the command at a position, or none if past the end."""
     if outbound.reported_seconds:
         gap_seconds = now_seconds - outbound.reported_seconds

@@ -14,8 +14,8 @@ from rafter_kv.results import PagedArray
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slot_table import MOVED
 from rafterd.kv_service.deferred_reads import is_deferred
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
-from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
 _GRACE_SHARE: Final = 0.125
 """An owner stops being one when others have been named for this fraction of the timeout."""
@@ -41,14 +41,14 @@ class Owners:
     def __init__(self, timeout_seconds: float) -> None:
         self._timeout_seconds = timeout_seconds
         # Where and when each was last named.
-        self._named: dict[object, tuple[Route, float]] = {}
+        self._named: dict[object, tuple[KvRoute, float]] = {}
 
-    def add(self, owner: object, route: Route, now_seconds: float) -> None:
+    def add(self, owner: object, route: KvRoute, now_seconds: float) -> None:
         """Record that the leader of a route works for a connection or a lane."""
         self._named[owner] = route, now_seconds
         route.named_seconds = now_seconds
 
-    def add_waiting(self, owners: list[object], route: Route, now_seconds: float) -> None:
+    def add_waiting(self, owners: list[object], route: KvRoute, now_seconds: float) -> None:
         """Let connections wait like owners, while others are named for up to the timeout."""
         for owner in owners:
             self._named[owner] = route, now_seconds + (1 - _GRACE_SHARE) * self._timeout_seconds
@@ -70,7 +70,7 @@ class Owners:
         }
         return True
 
-    def answer_others(self, outbound: OutboundBatch) -> int:
+    def answer_others(self, outbound: KvBatch) -> int:
         """Answer the connections of an overdue batch that are no owners.
 
         Returns the number of writes whose outcome is unknown.
@@ -100,12 +100,12 @@ class Owners:
         deliver(slots, positions, results)
         return sum([result is UNKNOWN_OUTCOME for result in results])
 
-    def postpone(self, route: Route) -> None:
+    def postpone(self, route: KvRoute) -> None:
         """Move the unsent commands of owners to the end of the queue, as if they arrived now."""
         route.queue.postpone_others([not self.has(slot.source) for slot in route.queue.slots])
 
 
-def _result_so_far(outbound: OutboundBatch, at: int, slot: Replies, is_write: bool) -> object:
+def _result_so_far(outbound: KvBatch, at: int, slot: Replies, is_write: bool) -> object:
     """Return the result of a command if all its pages have arrived, and otherwise an error."""
     if at < len(outbound.results) and at not in outbound.poisoned:
         result = outbound.results[at]

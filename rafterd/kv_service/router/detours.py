@@ -15,6 +15,7 @@ from typing import Final
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.data.script_requests import reserve_seconds
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.multiraft.routing.command_queue import CommandQueue
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import BRIEF_LOCK
@@ -31,14 +32,14 @@ class Detours:
     """Decides which connections of a router take which detour. It sends nothing itself."""
 
     def __init__(
-        self, timeout_seconds: float, new_route: Callable[[int, tuple[int, ...]], Route]
+        self, timeout_seconds: float, new_route: Callable[[int, tuple[int, ...]], KvRoute]
     ) -> None:
         self._timeout_seconds = timeout_seconds
         self._new_route = new_route
 
-    def take_report(self, outbound: OutboundBatch, locks: list[int], now_seconds: float) -> bool:
+    def take_report(self, outbound: KvBatch, locks: list[int], now_seconds: float) -> bool:
         """Note that a batch waits for `locks`; return whether its route is to be recalled."""
-        route = outbound.route
+        route = outbound.kv_route
         outbound.sent_seconds = route.locked_seconds = now_seconds
         if route.main is None or not route.detour:
             return route.main is not None
@@ -53,7 +54,7 @@ class Detours:
         is_mixed = len({numbers.get(each, 0) for each in connections_on(route)}) > 1
         return is_mixed or any(self._is_late(each, now_seconds) for each in route.outstanding)
 
-    def divert(self, route: Route, tickets: dict[int, OutboundBatch], now_seconds: float) -> None:
+    def divert(self, route: KvRoute, tickets: dict[int, OutboundBatch], now_seconds: float) -> None:
         """Redistribute the commands of a route whose batches were all handed back.
 
         Batches that are taken apart leave `tickets`. Connections whose time is nearly over get an
@@ -65,12 +66,12 @@ class Detours:
         numbers: dict[object, int] = {}
         recalled: dict[int, CommandQueue] = {}
         if _is_divisible(route, 0):
-            for outbound in route.outstanding:
+            for outbound in route.batches:
                 if self._is_late(outbound, now_seconds):
                     numbers.update({slot.source: _FAILED for slot in outbound.slots})
                 _choose(outbound, outbound.locks, numbers)
             route.sequence = route.acknowledged_below() - 1
-            for outbound in route.outstanding:
+            for outbound in route.batches:
                 del tickets[outbound.ticket]
                 outbound.as_queue().divide(numbers, recalled)
             route.outstanding.clear()
@@ -92,7 +93,7 @@ class Detours:
         for part in failed:
             part.fail(len(part.commands), TOO_LATE)
 
-    def _move_session(self, main: Route, route: Route, numbers: dict[object, int]) -> bool:
+    def _move_session(self, main: KvRoute, route: KvRoute, numbers: dict[object, int]) -> bool:
         """Move whole batches with their session to an unused detour; False if there is none."""
         for number in range(2, DETOURS_MAX + 1):
             detour = self._route(main, number)
@@ -100,13 +101,13 @@ class Detours:
                 detour.session, route.session = route.session, detour.session
                 detour.sequence, route.sequence = route.sequence, detour.sequence
                 detour.outstanding, route.outstanding = route.outstanding, detour.outstanding
-                for outbound in detour.outstanding:
+                for outbound in detour.batches:
                     outbound.route = detour
                     numbers.update({slot.source: number for slot in outbound.slots})
                 return True
         return False
 
-    def _route(self, main: Route, number: int) -> Route:
+    def _route(self, main: KvRoute, number: int) -> KvRoute:
         route = main.detours.get(number) if number else main
         if route is None:
             route = self._new_route(main.group, main.members)
@@ -119,12 +120,12 @@ class Detours:
         return outbound.deadline_seconds - now_seconds < reserve_seconds(self._timeout_seconds)
 
 
-def note_timeout(route: Route, now_seconds: float) -> None:
+def note_timeout(route: KvRoute, now_seconds: float) -> None:
     """Keep the connections of a detour behind its timed-out batches, until the leader answers."""
     route.doubt_seconds = now_seconds + IDLE_MILLISECONDS_MAX / 1000
 
 
-def return_idle(detour: Route, now_seconds: float) -> None:
+def return_idle(detour: KvRoute, now_seconds: float) -> None:
     """Return the connections without commands to the main route, once locks are out of the way."""
     is_over = now_seconds > max(detour.locked_seconds + STAY_SECONDS, detour.doubt_seconds)
     is_overdue = now_seconds > max(detour.swept_seconds + 10, detour.doubt_seconds)
@@ -133,7 +134,7 @@ def return_idle(detour: Route, now_seconds: float) -> None:
         _release(detour.main, detour, connections_on(detour))
 
 
-def _release(main: Route, route: Route, staying: set[object]) -> None:
+def _release(main: KvRoute, route: KvRoute, staying: set[object]) -> None:
     for connection in route.connections:
         if connection not in staying:
             del main.diverted[connection]
@@ -146,7 +147,7 @@ def connections_on(route: Route) -> set[object]:
     return found | {slot.source for slot in route.queue.slots}
 
 
-def _is_divisible(route: Route, waiting_attempts: int) -> bool:
+def _is_divisible(route: KvRoute, waiting_attempts: int) -> bool:
     """Return whether no attempt of any batch can be executed, except those known to wait."""
     for each in route.outstanding:
         is_overtaken = bool(each.poisoned) and not each.poisoned_after
@@ -155,7 +156,7 @@ def _is_divisible(route: Route, waiting_attempts: int) -> bool:
     return True
 
 
-def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[object, int]) -> None:
+def _choose(outbound: KvBatch, locks: list[int], numbers: dict[object, int]) -> None:
     """Choose the detour of each connection by the first lock that it meets."""
     for at in range(0, len(locks), 2):
         position, lock = locks[at], locks[at + 1]

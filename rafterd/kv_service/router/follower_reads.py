@@ -5,7 +5,7 @@ answers once it has applied that index. If it cannot, the second attempt forward
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.plain_reads import count_plain_words, is_plain, try_reads
@@ -16,6 +16,7 @@ from rafter_kv.results import Arguments
 from rafter_kv.server.front_end.in_flight.reply_slot import charge_each
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.deferred_reads import BATCH_REPLY_BYTES
+from rafterd.kv_service.kv_route import KvBatch
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.kv_service.leader.lock_admission import keys_of_hold
 from rafterd.kv_service.read_index import IndexRequests
@@ -23,7 +24,6 @@ from rafterd.multiraft.engine.engine import Engine
 from rafterd.multiraft.engine.interfaces import Buggify
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.batch_forming import split_off_reads
-from rafterd.multiraft.routing.outbound import OutboundBatch
 from rafterd.multiraft.routing.requests import Reply
 
 WORDS_MIN: Final = 16
@@ -42,7 +42,7 @@ PAUSE_SECONDS: Final = 0.01
 class _LocalRead:
     """A batch that has its read index."""
 
-    def __init__(self, outbound: OutboundBatch, reply: Reply, until_seconds: float) -> None:
+    def __init__(self, outbound: KvBatch, reply: Reply, until_seconds: float) -> None:
         found = reply.results[0]
         if type(found) is not list or [type(each) for each in found] != [int, int]:
             raise PayloadError("a read index is an array of two integers")
@@ -78,13 +78,13 @@ class FollowerReads:
         self._locks: dict[int, tuple[Hold, dict[bytes, None] | None]] = {}
         self.waiting: list[_LocalRead] = []
 
-    def choose(self, outbound: OutboundBatch, ticket: int) -> OutboundBatch | None:
+    def choose(self, outbound: KvBatch, ticket: int) -> KvBatch | None:
         """Return the reads of a new batch that the follower should answer, if any.
 
         That is the batch itself, or one with `ticket` that was split off it. The two then have no
         connection in common.
         """
-        route, commands = outbound.route, outbound.batch.commands
+        route, commands = outbound.kv_route, outbound.batch.commands
         if route.main is not route or len(route.outstanding) > 1 or route.doubt_seconds:
             return None  # only the leader can order it behind other batches
         service = self._service(outbound)
@@ -100,26 +100,26 @@ class FollowerReads:
         chosen = [slot.source not in others for slot in slots]
         words = sum([len(each) for at, each in enumerate(commands) if chosen[at]])
         is_split = self._pays(words, SPLIT_WORDS_MIN)
-        return split_off_reads(outbound, chosen, ticket) if is_split else None
+        return cast("KvBatch", split_off_reads(outbound, chosen, ticket)) if is_split else None
 
     def _pays(self, words: int, least: int) -> bool:
         return 0 < words <= WORDS_MAX and (words >= least or self._buggify("reads.small_batch"))
 
-    def request_for(self, outbound: OutboundBatch) -> Batch:
+    def request_for(self, outbound: KvBatch) -> Batch:
         """Return what to send in place of a chosen batch."""
         service = self._service(outbound)
         # Followers track the use of keys only under an eviction policy.
         has_eviction = service is not None and service.machine.databases.first.usage is not None
         return self._requests.build(outbound.batch, self._now_seconds(), has_eviction)
 
-    def take_index(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def take_index(self, outbound: KvBatch, reply: Reply) -> None:
         """Accept the leader's reply. Raises PayloadError if it is malformed."""
         read = _LocalRead(outbound, reply, self._now_seconds() + WAIT_SECONDS)
         self.waiting.append(read)
         self._engine.for_each_in([outbound.route.group], read.commit)
         self._engine.schedule()
 
-    def poll(self, end: Callable[[OutboundBatch, list[Any]], None]) -> None:
+    def poll(self, end: Callable[[KvBatch, list[Any]], None]) -> None:
         """Evaluate the batches that are ready, and pass each to `end` with its results.
 
         A batch that ends without results must be forwarded.
@@ -127,7 +127,7 @@ class FollowerReads:
         waiting, self.waiting = self.waiting, []
         self._engine.slices.give_time()
         for read in waiting:
-            outbound, route = read.outbound, read.outbound.route
+            outbound, route = read.outbound, read.outbound.kv_route
             if outbound.attempt > 1 or outbound not in route.outstanding:
                 continue
             pause_seconds = self._advance(read)
@@ -145,7 +145,7 @@ class FollowerReads:
         self._is_sick = is_sick
         self._locks = {}  # they keep the commands of finished transactions alive
 
-    def _service(self, outbound: OutboundBatch) -> KvService | None:
+    def _service(self, outbound: KvBatch) -> KvService | None:
         service = self._services.get(outbound.route.group)
         if service is None or service.replica.is_condemned or service.replica.is_installing:
             return None

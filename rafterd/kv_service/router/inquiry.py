@@ -12,6 +12,7 @@ from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.sessions.completion import Completion
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 
 INQUIRY_SECONDS: Final = IDLE_MILLISECONDS_MAX / 2000
@@ -29,13 +30,13 @@ class _Discarded(Replies):
         """See `Replies`."""
 
 
-def take_over(route: Route, node: int, ticket: int, now_seconds: float) -> Route:
+def take_over(route: Route, node: int, ticket: int, now_seconds: float) -> KvRoute:
     """Return an inquiry for the commands of a timed-out route that need their outcome.
 
     Its batches, if any, are unsent and have the tickets after `ticket`. The caller then fails the
     batches of `route`, which no longer reaches those commands.
     """
-    inquiry = Route(route.group, route.members, node, route.session, route.timeout)
+    inquiry = KvRoute(route.group, route.members, node, route.session, route.timeout)
     if not route.sequence:  # it has formed no write: it has only reads, or is an inquiry itself
         return inquiry
     writes = [each for each in route.outstanding if not each.is_read]
@@ -54,7 +55,7 @@ def _is_needed(outbound: OutboundBatch) -> bool:
     return any(_needs_outcome(slot) for slot in outbound.slots)
 
 
-def _repeat(old: OutboundBatch, inquiry: Route, ticket: int, now_seconds: float) -> OutboundBatch:
+def _repeat(old: OutboundBatch, inquiry: KvRoute, ticket: int, now_seconds: float) -> KvBatch:
     """Return the repetition of a batch, and move the slots that need their outcome into it."""
     batch, discarded = old.batch, _Discarded(CommandSource(False), 1)
     written = batch.write_positions or [*range(len(old.slots))]
@@ -68,6 +69,6 @@ def _repeat(old: OutboundBatch, inquiry: Route, ticket: int, now_seconds: float)
             old.slots[at], old.positions[at] = discarded, 0
     below, blob = batch.acknowledged_below, blob_of(commands)
     again = Batch(batch.group, batch.session, batch.sequence, below, commands, None, blob)
-    new = OutboundBatch(inquiry, ticket, again, slots, positions, now_seconds + INQUIRY_SECONDS)
+    new = KvBatch(inquiry, ticket, again, slots, positions, now_seconds + INQUIRY_SECONDS)
     new.epoch, new.is_unit, new.unresolved = old.epoch, old.is_unit, 1
     return new

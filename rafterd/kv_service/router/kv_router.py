@@ -15,7 +15,7 @@ Beyond the invariants of `Router`, it keeps these:
 - Long work keeps all batches of a route in flight, but only its owner waits beyond its deadline.
 """
 
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from rafter_core.features import (
     DEADLINES_LEVEL,
@@ -48,6 +48,7 @@ from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.counters import Counter
 from rafterd.kv_service.deferred_reads import DeferredReads, would_overtake
+from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.kv_service.router.abandoned import drop_abandoned, is_abandoned
 from rafterd.kv_service.router.backlog import (
@@ -106,7 +107,7 @@ class KvRouter(Router):
         self.overload = OverloadControl()
         self.overload.is_queue_too_long = self._is_queue_too_long
         # By group and lane.
-        self._lanes: dict[tuple[int, int], Route] = {}
+        self._lanes: dict[tuple[int, int], KvRoute] = {}
         self._lane_epochs: dict[int, int] = {}
         # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
         self.epoch = 0
@@ -117,9 +118,23 @@ class KvRouter(Router):
         self.deferred = DeferredReads(self._buggify)
         self._draining_groups: set[int] = set()
 
+    def add_group(self, group: int, members: tuple[int, ...]) -> None:
+        super().add_group(group, members)
+        route = self._main_route(group)
+        route.main = route
+
+    def _new_route(self, group: int, members: tuple[int, ...]) -> KvRoute:
+        return KvRoute(group, members, self._node, self._new_session(), self._timeout)
+
+    def _main_route(self, group: int) -> KvRoute:
+        return cast("KvRoute", self._routes[group])
+
+    def _busy_routes(self) -> list[KvRoute]:
+        return cast("list[KvRoute]", self._busy)
+
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Update the members in all routes of a group."""
-        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
+        for route in [*self._main_route(group).with_detours(), *self._lanes.values()]:
             if route.group == group:
                 route.set_members(members, self._node)
 
@@ -129,7 +144,7 @@ class KvRouter(Router):
             self.scheduler.schedule()
         now_seconds = self._now_seconds()
         has_owners = self._owners.expire(now_seconds)
-        for route in [*self._busy]:
+        for route in [*self._busy_routes()]:
             if route.detour:
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
@@ -143,7 +158,7 @@ class KvRouter(Router):
             self.deferred.keep_only(self._busy)
         super().tick()
 
-    def _watch_leader(self, route: Route) -> None:
+    def _watch_leader(self, route: KvRoute) -> None:
         """Note a failover if the commands of a route cannot be sent, or their term has ended."""
         batches = route.outstanding
         if batches or route.queue.commands:
@@ -152,12 +167,13 @@ class KvRouter(Router):
                 self._note_failover(route)
         route.waiting_term = route.term if batches or route.queue.commands else -1
 
-    def _note_failover(self, route: Route) -> None:
+    def _note_failover(self, route: KvRoute) -> None:
         self.overload.failover_seconds, route.waiting_term = self._now_seconds(), route.term
         if not self.is_draining:  # or later commands may wait in the `Rerouter`, and be executed
             drop_abandoned(route, self._tickets)
 
-    def _follow_leader(self, route: Route) -> None:
+    def _follow_leader(self, base: Route, /) -> None:
+        route = cast("KvRoute", base)
         self._leaders.find(route)
         if route.has_new_term():
             self._note_failover(route)
@@ -167,22 +183,23 @@ class KvRouter(Router):
     def queue_seconds(self) -> float:
         """Return for how long the oldest command has waited behind a saturated leader."""
         now_seconds = self._now_seconds()
-        loaded = [route for route in self._busy if has_backlog(route, now_seconds)]
+        loaded = [route for route in self._busy_routes() if has_backlog(route, now_seconds)]
         return max([0.0] + [route.queue.waited_seconds for route in loaded])
 
     def _is_queue_too_long(self, group: int, ahead_count: int, gives_up_before: GivesUp) -> bool:
-        route, now_seconds = self._routes.get(group), self._now_seconds()
+        route, now_seconds = cast("KvRoute | None", self._routes.get(group)), self._now_seconds()
         if route is None or not has_backlog(route, now_seconds):
             return False
         seconds = expected_seconds(route, ahead_count)
         if not (seconds and gives_up_before(now_seconds + seconds)):
             return False
         if route.outstanding:
-            route.outstanding[-1].is_full = True  # only refusals keep the queue short
+            route.batches[-1].is_full = True  # only refusals keep the queue short
         self._pace.refused_seconds = now_seconds
         return True
 
-    def _end_waits(self, route: Route, due_seconds: float) -> None:
+    def _end_waits(self, base: Route, due_seconds: float, /) -> None:
+        route = cast("KvRoute", base)
         if has_backlog(route, due_seconds):
             if is_standing(route):
                 self.overload.note_overload(due_seconds)
@@ -193,7 +210,7 @@ class KvRouter(Router):
             self._refuse_late(route, due_seconds)
         super()._end_waits(route, due_seconds)
 
-    def _refuse_late(self, route: Route, now_seconds: float) -> None:
+    def _refuse_late(self, route: KvRoute, now_seconds: float) -> None:
         """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
         count = route.queue.count_due(now_seconds + self._timeout.seconds / LATE_SHARE)
         slots = route.queue.slots
@@ -201,22 +218,22 @@ class KvRouter(Router):
         if count:
             self._fail_waiting(route, self._unanswered(route), count)
 
-    def _answer_bystanders(self, route: Route, now_seconds: float) -> None:
+    def _answer_bystanders(self, route: KvRoute, now_seconds: float) -> None:
         if (
             route.outstanding
             and not has_backlog(route, now_seconds)  # which has its own rules
             and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
         ):
             self._owners.postpone(route)
-        for outbound in [*route.outstanding]:
+        for outbound in [*route.batches]:
             if outbound.due_seconds <= now_seconds < outbound.deadline_seconds:
                 unknown_count = self._owners.answer_others(outbound)
                 if unknown_count:
                     self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
 
-    def _report_bystanders(self, route: Route) -> None:
+    def _report_bystanders(self, route: KvRoute) -> None:
         """Tell the leader of those who wait here for a script, so that its searches give way."""
-        scripted = [each for each in route.outstanding if has_scripts(each.batch.commands)]
+        scripted = [each for each in route.batches if has_scripts(each.batch.commands)]
         if scripted and self.feature_level >= SEARCH_PORTIONS_LEVEL:
             count = len(connections_on(route)) - 1
             if count > 0:
@@ -231,7 +248,7 @@ class KvRouter(Router):
 
     def end_drain(self, groups: set[int]) -> bool:
         """Move the routes of groups to the current epoch and return True, if all are idle."""
-        routes = [route for group in groups for route in self._routes[group].with_detours()]
+        routes = [route for group in groups for route in self._main_route(group).with_detours()]
         self.is_draining = any(route.outstanding or route.queue.commands for route in routes)
         self._draining_groups = {*groups} if self.is_draining else set()
         if not self.is_draining:
@@ -245,12 +262,14 @@ class KvRouter(Router):
 
     def busy_connections(self) -> set[object]:
         """Return the connections that have unanswered commands, except on lanes."""
-        return {each for route in self._busy if route.main for each in connections_on(route)}
+        return {
+            each for route in self._busy_routes() if route.main for each in connections_on(route)
+        }
 
     def report_waits(self, survey: WaitSurvey) -> None:
         """Add the connections that have commands on a route to a survey."""
         now_seconds = self._now_seconds()
-        for route in self._busy:
+        for route in self._busy_routes():
             if not route.lane:
                 if self.deferred.waiting:
                     report_deferred(survey, route, self.deferred.waiting)
@@ -290,7 +309,7 @@ class KvRouter(Router):
         self.newest_ticket += 1
         batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
         deadline_seconds = self._deadline_of(slot)
-        outbound = OutboundBatch(
+        outbound = KvBatch(
             route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
         )
         self._tickets[outbound.ticket] = outbound
@@ -301,7 +320,7 @@ class KvRouter(Router):
         if slot.waiting:
             self.scheduler.schedule_flush()
 
-    def _lane_route(self, lane: int, group: int) -> Route:
+    def _lane_route(self, lane: int, group: int) -> KvRoute:
         route = self._lanes.get((group, lane))
         if route is None:
             route = self._new_route(group, self._routes[group].members)
@@ -322,17 +341,18 @@ class KvRouter(Router):
             if not (route.outstanding or route.queue.commands):
                 del self._lanes[place]
 
-    def _revisit(self, route: Route) -> None:
+    def _revisit(self, base: Route, /) -> None:
         """Recall the batches of a route that wait for locks, or divert them once all are back."""
+        route = cast("KvRoute", base)
         self._follow_leader(route)
         if route.is_reading_locally():
             return  # a recall names the last batch, which the leader does not have
         is_wanted, route.needs_recall = route.needs_recall, False
         if is_wanted and route.outstanding:
-            self._recall(route.outstanding[-1])
+            self._recall(route.batches[-1])
         if route.is_recalled():
             self._take_back(route)
-            for outbound in route.outstanding:
+            for outbound in route.batches:
                 outbound.recalled_attempt = -1
             if route.main is not None:
                 self._detours.divert(route, self._tickets, self._now_seconds())
@@ -340,14 +360,14 @@ class KvRouter(Router):
                 if (each.queue.commands or each.outstanding) and not each.is_dirty:
                     self._mark(each)
 
-    def _recall(self, last: OutboundBatch) -> None:
+    def _recall(self, last: KvBatch) -> None:
         if last.has_target():
             last.wanted_attempt = last.attempt
             self._tell_leader(last, Recall.encode(last.attempt))
 
-    def _tell_leader(self, about: OutboundBatch, command: list[bytes]) -> None:
+    def _tell_leader(self, about: KvBatch, command: list[bytes]) -> None:
         """Send a request without a reply, under the ticket of a batch."""
-        route, target = about.route, about.target
+        route, target = about.kv_route, about.target
         if target is None:
             return
         batch = Batch(route.group, 0, 0, 0, [command], [], NO_WRITES)
@@ -365,12 +385,13 @@ class KvRouter(Router):
                 self.learn(unpack_table(table))
             except ValueError as error:
                 raise PayloadError(f"a reply's slot table is malformed: {error}") from error
-            if outbound.route.main is not None:
+            if cast("KvRoute", outbound.route).main is not None:
                 outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
                 self.refused.append(outbound)
                 self.is_draining = True
 
-    def _ready_count(self, route: Route) -> int:
+    def _ready_count(self, base: Route, /) -> int:
+        route = cast("KvRoute", base)
         if route.has_new_term():
             self._note_failover(route)
         elif route.main is None and is_abandoned(route.queue.slots[0]):
@@ -383,19 +404,20 @@ class KvRouter(Router):
         if not route.outstanding:
             return count
         filled = 0.0
-        for each in route.outstanding:
+        for each in route.batches:
             filled += each.share
         if route.main is not None and filled >= self._batches_outstanding_max:
-            route.outstanding[-1].is_full = True
+            route.batches[-1].is_full = True
             return 0
         return 0 if would_overtake(route) else count
 
-    def _form(self, route: Route, count_max: int) -> None:
+    def _form(self, base: Route, count_max: int, /) -> None:
+        route = cast("KvRoute", base)
         ready_count, _ = route.queue.until_unit(count_max)
         count = min(ready_count, BATCH_COMMANDS_MAX)
         paced_count = self._pace.fitting(route.queue.commands, count)
         super()._form(route, paced_count)
-        outbound, reads = route.outstanding[-1], self.follower_reads
+        outbound, reads = route.batches[-1], self.follower_reads
         outbound.formed_seconds = now_seconds = self._now_seconds()
         outbound.share, outbound.batches_in_flight = self._pace.filled, len(route.outstanding)
         if outbound.weight < 1.0:
@@ -422,10 +444,16 @@ class KvRouter(Router):
                 self.deferred.set_limit(local, len(self._tickets), may_overlap)
         self.deferred.set_limit(outbound, len(self._tickets), may_overlap)
 
-    def _note_answer(self, outbound: OutboundBatch) -> None:
-        if not outbound.formed_seconds:  # an inquiry
-            return
-        route, now_seconds = outbound.route, self._now_seconds()
+    def _note_answer(self, base: OutboundBatch, /) -> None:
+        outbound = cast("KvBatch", base)
+        route = outbound.kv_route
+        route.doubt_seconds = 0.0
+        if outbound.formed_seconds:  # and is not an inquiry
+            self._learn_times(route, outbound)
+
+    def _learn_times(self, route: KvRoute, outbound: KvBatch) -> None:
+        """Adjust the backlog, the batch sizes and the windows to a batch that is answered now."""
+        now_seconds = self._now_seconds()
         seconds = now_seconds - outbound.formed_seconds
         if route.main is not None and outbound.is_full:
             route.backlog_seconds = route.main.backlog_seconds = now_seconds
@@ -450,21 +478,22 @@ class KvRouter(Router):
 
     def _request_in_place(self, outbound: OutboundBatch) -> Batch:
         assert self.follower_reads is not None, "it has chosen the batch"
-        return self.follower_reads.request_for(outbound)
+        return self.follower_reads.request_for(cast("KvBatch", outbound))
 
-    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _take_results(self, base: OutboundBatch, reply: Reply, /) -> None:
+        outbound = cast("KvBatch", base)
         if not (outbound.is_local and reply.attempt == 1 and reply.results):
             charge_each(outbound.slots, outbound.positions, reply.times)
             super()._take_results(outbound, reply)
         elif self.follower_reads is not None:
             self.follower_reads.take_index(outbound, reply)
 
-    def end_local_read(self, outbound: OutboundBatch, results: list[Any]) -> None:
+    def end_local_read(self, outbound: KvBatch, results: list[Any]) -> None:
         """Deliver the results of a follower read, or forward the batch if there are none."""
-        route = outbound.route
+        route = outbound.kv_route
         if results:
             self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
-            self._note_answer(outbound)
+            self._learn_times(route, outbound)
             self._finish(outbound, results)
         else:
             outbound.target, outbound.first_attempt = None, outbound.attempt + 1
@@ -474,25 +503,26 @@ class KvRouter(Router):
             self._mark(route)
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
-        return not (is_finish(outbound.batch.commands) or outbound.route.detour)
+        return not (is_finish(outbound.batch.commands) or cast("KvRoute", outbound.route).detour)
 
     def _detour_of(self, outbound: OutboundBatch) -> int:
-        route = outbound.route
+        route = cast("KvRoute", outbound.route)
         if route.main is None and not (outbound.is_read or is_commit_step(outbound.batch.commands)):
             return ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
         return route.detour
 
     def _left_ms(self, outbound: OutboundBatch) -> int:
-        is_lane = outbound.route.main is None
+        is_lane = cast("KvRoute", outbound.route).main is None
         if (outbound.is_read and not is_lane) or self.feature_level < DEADLINES_LEVEL:
             return 0
         left_seconds = outbound.deadline_seconds - self._now_seconds()
         is_fresh = left_seconds > self._timeout.seconds - _PRECISION_SECONDS
         return 0 if is_fresh and not is_lane else max(1, int(1000 * left_seconds))
 
-    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _page_arrived(self, base: OutboundBatch, reply: Reply, /) -> None:
         """Note for whom the leader works. Only that extends the deadline of a batch."""
-        route, slots, now_seconds = outbound.route, outbound.slots, self._now_seconds()
+        outbound = cast("KvBatch", base)
+        route, slots, now_seconds = outbound.kv_route, outbound.slots, self._now_seconds()
         route.busy_seconds = outbound.sent_seconds = now_seconds
         at = reply.start + max(0, len(reply.results) - 1)
         note_work(outbound, reply, at, now_seconds)
@@ -502,7 +532,7 @@ class KvRouter(Router):
                 note_progress(route, self._owners, now_seconds)
             outbound.reported_at = start
         # A batch may have spent its time behind locks, or behind a backlog of the same leader.
-        if route.detour or has_backlog(self._routes[route.group], outbound.formed_seconds):
+        if route.detour or has_backlog(self._main_route(route.group), outbound.formed_seconds):
             grant_time(outbound, now_seconds)
         slot = slots[at] if at < len(slots) else None
         if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
@@ -519,7 +549,7 @@ class KvRouter(Router):
 
     def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
         """Keep all batches of the route in flight, since they would time out together."""
-        route = outbound.route
+        route = cast("KvRoute", outbound.route)
         route.busy_seconds = outbound.sent_seconds = now_seconds
         if route.main is not None or self._owners.has(route.lane):
             for each in route.outstanding:
@@ -527,13 +557,14 @@ class KvRouter(Router):
             if route.main is None:
                 route.queue.extend_deadlines()
 
-    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _take_lock_report(self, base: OutboundBatch, reply: Reply, /) -> None:
+        outbound = cast("KvBatch", base)
         if reply.status is ReplyStatus.RECALLED:
             outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
             return
         self.newest_answered = max(self.newest_answered, reply.ticket)
         if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
-            outbound.route.needs_recall = True
+            outbound.kv_route.needs_recall = True
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
         return take_page(outbound, reply)
@@ -541,7 +572,8 @@ class KvRouter(Router):
     def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
         return whole_results(outbound)
 
-    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+    def _deliver(self, base: OutboundBatch, results: list[Any], /) -> None:
+        outbound = cast("KvBatch", base)
         slots, positions = outbound.slots, outbound.positions  # all 0 if answered otherwise
         again = None
         if outbound.limit is not None:
@@ -549,8 +581,9 @@ class KvRouter(Router):
         if again:
             self._counters[Counter.REPLIES_DROPPED_TOTAL] += len(again)
             outbound.moved = [at for at in outbound.moved if at not in again]
-        if outbound.route.detour:
-            return_idle(outbound.route, self._now_seconds())
+        route = outbound.kv_route
+        if route.detour:
+            return_idle(route, self._now_seconds())
         if again or outbound.moved:
             for at in sorted({*range(len(results))} - {*outbound.moved, *(again or ())}):
                 deliver((slots[at],), (positions[at],), (results[at],))
@@ -564,9 +597,12 @@ class KvRouter(Router):
                     slot.connection.slot_advanced(slot)
         if self.is_draining:
             self.scheduler.schedule()
+        if route.outstanding and route.is_being_recalled() and not route.is_dirty:
+            self._mark(route)
 
-    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
-        route = outbound.route
+    def _replace_session(self, base: OutboundBatch, status: ReplyStatus, /) -> None:
+        outbound = cast("KvBatch", base)
+        route = outbound.kv_route
         is_late = status is ReplyStatus.LATE and route.main is not None
         if is_late and requeue_late(outbound, self._tickets, self._now_seconds()):
             self._start_session(route)
@@ -577,17 +613,19 @@ class KvRouter(Router):
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
         if error == UNKNOWN_OUTCOME:
-            note_timeout(outbound.route, self._now_seconds())
+            note_timeout(cast("KvRoute", outbound.route), self._now_seconds())
         super()._fail(outbound, error)
 
-    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:
+    def _link_lost(self, base: Route, target: tuple[int, int], /) -> None:
+        route = cast("KvRoute", base)
         if _may_crash_leaders(route, target):
             self._time_out(route)
         else:
             super()._link_lost(route, target)
 
-    def _is_late(self, route: Route, now_seconds: float) -> bool:
+    def _is_late(self, base: Route, now_seconds: float, /) -> bool:
         """Fail reads alone behind long work: a timeout would leave later writes in doubt."""
+        route = cast("KvRoute", base)
         if not super()._is_late(route, now_seconds) or awaits_recall(route, now_seconds):
             return False
         if not _is_behind_long_work(route, now_seconds):
@@ -609,7 +647,8 @@ class KvRouter(Router):
             self._watch(inquiry)
         super()._time_out(route)
 
-    def _unanswered(self, route: Route) -> str:
+    def _unanswered(self, base: Route, /) -> str:
+        route = cast("KvRoute", base)
         if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
             return TOO_LATE
         if self._now_seconds() < route.busy_seconds + _ENTRY_SECONDS:
@@ -617,18 +656,18 @@ class KvRouter(Router):
         return super()._unanswered(route)
 
 
-def _is_behind_long_work(route: Route, now_seconds: float) -> bool:
+def _is_behind_long_work(route: KvRoute, now_seconds: float) -> bool:
     """Return whether the leader has just sent keepalives on a route that is not a lane."""
     return route.main is not None and now_seconds < route.busy_seconds + _ENTRY_SECONDS
 
 
-def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
+def _may_crash_leaders(route: KvRoute, target: tuple[int, int]) -> bool:
     """Note that a shard was lost; return whether it is the second to be lost with the same script.
 
     The first may have been killed, which clients should not notice.
     """
     is_second = False
-    for outbound in route.outstanding:
+    for outbound in route.batches:
         if outbound.target == target and has_scripts(outbound.batch.commands):
             is_second = is_second or outbound.lost_with not in (None, target)
             outbound.lost_with = target

@@ -5,10 +5,10 @@ from typing import Final
 
 from rafter_kv.server.front_end.monitoring.wait_survey import COMMANDS_MAX, WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
+from rafterd.kv_service.kv_route import KvRoute
 from rafterd.kv_service.router.backlog import has_backlog
 from rafterd.kv_service.router.detours import STAY_SECONDS
 from rafterd.multiraft.routing.group_service import KEEPALIVE_MILLISECONDS
-from rafterd.multiraft.routing.outbound import Route
 
 _LONG_WORK_SECONDS: Final = 2.5 * KEEPALIVE_MILLISECONDS / 1000
 """Long work has ended if its keepalives stop for this long."""
@@ -18,7 +18,7 @@ _STANDING_SECONDS: Final = 0.1
 """A shorter wait behind full batches is ordinary batching."""
 
 
-def report_route(survey: WaitSurvey, route: Route, has_leader: bool, now_seconds: float) -> None:
+def report_route(survey: WaitSurvey, route: KvRoute, has_leader: bool, now_seconds: float) -> None:
     """Add the commands of a route to a survey."""
     obstacle = _obstacle(route, has_leader, now_seconds)
     for outbound in route.outstanding:
@@ -27,7 +27,7 @@ def report_route(survey: WaitSurvey, route: Route, has_leader: bool, now_seconds
     survey.add_commands(route.queue.slots, obstacle or WaitReason.QUEUE)
 
 
-def report_deferred(survey: WaitSurvey, route: Route, deferred: Container[int]) -> None:
+def report_deferred(survey: WaitSurvey, route: KvRoute, deferred: Container[int]) -> None:
     """Add the reads that wait for memory for their replies. `deferred` has their identities."""
     queue = route.queue
     count = max(0, min(len(queue.commands), COMMANDS_MAX - survey.cost))
@@ -35,7 +35,7 @@ def report_deferred(survey: WaitSurvey, route: Route, deferred: Container[int]) 
     survey.add_commands(slots, WaitReason.CLIENT_MEMORY)
 
 
-def _obstacle(route: Route, has_leader: bool, now_seconds: float) -> WaitReason | None:
+def _obstacle(route: KvRoute, has_leader: bool, now_seconds: float) -> WaitReason | None:
     """Return what holds up a whole route. Only detours wait for locks for more than a moment."""
     if route.detour and now_seconds < route.locked_seconds + STAY_SECONDS:
         return WaitReason.KEY_LOCK

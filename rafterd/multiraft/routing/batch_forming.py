@@ -84,7 +84,7 @@ def form_batch(route: Route, ticket: int, count_max: int, boundary: Boundary) ->
     batch = Batch(
         route.group, route.session, sequence, acknowledged_below, taken, write_positions, blob
     )
-    outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
+    outbound = route.new_batch(ticket, batch, slots, positions, deadline_seconds)
     outbound.is_unit = is_unit
     if is_cut and (count < whole_count or len(blob) >= MESSAGE_BYTES):
         outbound.weight = min(1.0, max(size_bytes / BATCH_BYTES_MAX, count / BATCH_COMMANDS_MAX))
@@ -133,8 +133,7 @@ def split_off_reads(outbound: OutboundBatch, chosen: list[bool], ticket: int) ->
     )
     outbound.slots, outbound.positions = [slots[at] for at in kept], [positions[at] for at in kept]
     reads = [old.commands[at] for at in moved]
-    return OutboundBatch(
-        outbound.route,
+    return outbound.route.new_batch(
         ticket,
         Batch(old.group, old.session, 0, old.acknowledged_below, reads, [], NO_WRITES),
         [slots[at] for at in moved],

@@ -11,10 +11,12 @@ change both classes of this module, and keep these invariants:
   `extend_deadline` separates the two.
 - A poisoned read stays poisoned.
 - News of an older term never replaces the leader.
+
+A subclass of `Router` keeps its own state in subclasses of both: see `Route.new_batch`.
 """
 
-from collections.abc import Container, Sequence
-from typing import Any, Final, cast, final
+from collections.abc import Sequence
+from typing import Any, Final, cast
 
 from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import Batch
@@ -27,9 +29,10 @@ _SHORT_BYTES_MAX: Final = 2 << 20
 _BYTES_PER_SECOND_MIN: Final = 8 << 20
 _COMMAND_BYTES: Final = 64
 """Decoding one command takes as long as sending this many bytes."""
+_NOT_POISONED: Final[set[int]] = set()
+"""Shared, since a batch gets a set of its own before any change."""
 
 
-@final
 class OutboundBatch:
     """One batch in flight: its commands, where their results go, and its attempts."""
 
@@ -38,41 +41,27 @@ class OutboundBatch:
         "_due_seconds",
         "attempt",
         "batch",
-        "batches_in_flight",
         "epoch",
-        "final_positions",
         "first_attempt",
         "first_page_seconds",
-        "formed_seconds",
-        "granted_bytes",
-        "is_full",
         "is_local",
         "is_read",
         "is_unit",
         "limit",
-        "locks",
-        "lost_with",
         "moved",
-        "named",
         "newest_ahead",
         "poisoned",
         "poisoned_after",
         "positions",
-        "recalled_attempt",
-        "reported_at",
-        "reported_seconds",
         "results",
         "route",
         "sent_seconds",
-        "share",
         "slots",
         "target",
         "term",
         "ticket",
         "unresolved",
-        "wanted_attempt",
         "weight",
-        "work_seconds",
     )
 
     def __init__(
@@ -98,14 +87,12 @@ class OutboundBatch:
         """Whether attempt 1 asks only for a read index, so that a follower can answer."""
         self.epoch = route.epoch
         self.moved: Sequence[int] = ()
-        """The positions of the commands that were refused with MOVED."""
+        """The positions of the commands that were refused because of an outdated `epoch`."""
         self.attempt = 0
         self.first_attempt = 1
         """The oldest attempt whose answer counts: since then no earlier batch was refused."""
         self.target: tuple[int, int] | None = None
         """The (node, shard) of the present attempt; None while the batch waits to be sent."""
-        self.lost_with: tuple[int, int] | None = None
-        """The last shard whose link broke while it had this batch, if that has scripts."""
         self.sent_seconds = 0.0  # when the present attempt was sent
         self.first_page_seconds = 0.0
         """When the first page of the reply arrived, or 0."""
@@ -118,33 +105,12 @@ class OutboundBatch:
         executed, or may be later."""
         self.results: list[Any] = []
         """The pages of a large reply that have arrived."""
-        self.poisoned: set[int] = set()
+        self.poisoned = _NOT_POISONED
         """Reads that can no longer be evaluated at their position (see `poison_reads`)."""
         self.poisoned_after = 0
         """The last attempt from which they still may be answered."""
-        self.wanted_attempt = -1
-        """The last attempt that a RECALL has named."""
-        self.recalled_attempt = -1
-        """The last attempt that the leader has handed back, since it waited for `locks`."""
-        self.locks: list[int] = []
         self.limit: ReplyLimit | None = None
         """Set if the leader may defer some of its reads."""
-        self.final_positions: Container[int] = ()
-        """With a limit: the commands that cannot be repeated."""
-        self.granted_bytes = 0
-        """The size of the replies to its reads that were deferred before."""
-        self.formed_seconds = 0.0
-        self.is_full = False
-        """Whether it has left commands in the queue."""
-        self.share = 0.0
-        """Its expected work, as a part of a full batch."""
-        self.batches_in_flight = 1
-        """How many were in flight on its route when it was formed."""
-        self.work_seconds = self.reported_seconds = 0.0
-        """For how long the leader has reported work, and when it last did."""
-        self.reported_at = -1  # the position in its last keepalive
-        self.named: list[int] | None = None
-        """A sample of the commands that the leader has reported to work on."""
 
     @property
     def deadline_seconds(self) -> float:
@@ -205,8 +171,9 @@ class OutboundBatch:
 
     def poison(self, index: int, after: int) -> None:
         """Mark a read that must not be answered from attempts later than `after`."""
-        if not self.poisoned or after < self.poisoned_after:
-            self.poisoned_after = after
+        if not self.poisoned:
+            self.poisoned, self.poisoned_after = set(), after
+        self.poisoned_after = min(self.poisoned_after, after)
         self.poisoned.add(index)
 
     def is_too_late(self, attempt: int, *, is_duplicate: bool) -> bool:
@@ -217,51 +184,31 @@ class OutboundBatch:
         return attempt > self.poisoned_after and (self.is_read or is_duplicate)
 
 
-@final
 class Route:
     """One group as seen from one router."""
 
     __slots__ = (
         "avoid_node",
         "avoid_term",
-        "backlog_seconds",
-        "batch_seconds",
-        "busy_seconds",
         "connections",
-        "detour",
-        "detours",
         "diverted",
         "done_sequence",
         "done_session",
-        "doubt_seconds",
         "epoch",
-        "flight_count",
-        "forward_until_seconds",
         "group",
-        "idle_seconds",
         "is_busy",
         "is_dirty",
         "is_held",
-        "lane",
         "leader",
-        "locked_seconds",
-        "main",
         "members",
-        "named_seconds",
-        "needs_recall",
         "next_member",
         "others",
         "outstanding",
-        "progress_seconds",
         "queue",
         "sequence",
         "session",
-        "sweep_seconds",
-        "swept_seconds",
         "term",
         "timeout",
-        "waiting_term",
-        "worked_seconds",
     )
 
     def __init__(
@@ -275,8 +222,8 @@ class Route:
         self.group = group
         self.timeout = timeout
         self.epoch = 0
-        """The epoch of the slot table that routed the waiting commands."""
-        self.set_members(members, own_node)
+        """The epoch of the routing table that routed the waiting commands."""
+        self.members, self.others = members, _without(members, own_node)
         self.queue = CommandQueue(timeout)
         self.outstanding: list[OutboundBatch] = []
         self.session = session
@@ -291,49 +238,28 @@ class Route:
         """Whether sending waits for the next tick, or for news of another leader."""
         self.leader = 0
         self.term = 0
-        self.waiting_term = -1
-        """The term at the last tick, if commands were waiting then; otherwise -1."""
         self.avoid_node = 0
         self.avoid_term = 0
         self.next_member = 0
-        self.main: Route | None = None
-        """The route that connections take by default; None for lanes. See `detours.py`."""
-        self.lane = 0
-        self.detour = 0
-        self.detours: dict[int, Route] = {}
         self.diverted: dict[object, Route] = {}
+        """The sources whose commands take another route to the group."""
         self.connections: list[object] = []
-        """The connections diverted to this route."""
-        self.needs_recall = False
-        self.locked_seconds = float("-inf")
-        """When a batch was last known to wait for a lock."""
-        self.busy_seconds = float("-inf")
-        """When the leader was last known to work on a long batch."""
-        self.named_seconds = float("-inf")
-        """When that was last a batch of this route."""
-        self.worked_seconds = float("-inf")
-        """When a batch last kept the leader busy."""
-        self.backlog_seconds = float("-inf")
-        """When the leader last answered a full batch."""
-        self.sweep_seconds = 0.0
-        """When its backlog may be swept again."""
-        self.batch_seconds = 0.0
-        """The time of recent full batches. It rises at once, and falls slowly."""
-        self.flight_count = 1
-        """About how many commands were in flight with the last of them."""
-        self.progress_seconds = float("-inf")
-        """When a busy leader was last seen to go on to another command."""
-        self.idle_seconds = float("inf")
-        """The time of a round trip without the leader's work."""
-        self.doubt_seconds = 0.0
-        """A timed-out batch may remain queued at the leader until this time."""
-        self.swept_seconds = 0.0
-        self.forward_until_seconds = 0.0
-        """Reads bypass the local follower until this time."""
+        """The sources that are diverted to this route."""
 
-    def with_detours(self) -> "list[Route]":
-        """Return this route and its detours."""
-        return [self, *self.detours.values()]
+    def new_batch(
+        self,
+        ticket: int,
+        batch: Batch,
+        slots: list[Completion],
+        positions: list[int],
+        deadline_seconds: float,
+    ) -> OutboundBatch:
+        """Return the record of a new batch. The caller adds it to `outstanding`."""
+        return OutboundBatch(self, ticket, batch, slots, positions, deadline_seconds)
+
+    def admits_batch(self) -> bool:
+        """Return whether another batch may follow the outstanding ones."""
+        return True
 
     def weight_in_flight(self) -> float:
         """Return how many whole batches the outstanding ones amount to."""
@@ -342,23 +268,6 @@ class Route:
             weight += outbound.weight
         return weight
 
-    def is_being_recalled(self) -> bool:
-        """Return whether no batch may follow: it would overtake those that are handed back."""
-        if not self.outstanding:
-            return False
-        last = self.outstanding[-1]
-        return last.wanted_attempt == last.attempt
-
-    def is_reading_locally(self) -> bool:
-        """Return whether no batch may follow, because a follower read could see its writes."""
-        batches = self.outstanding
-        return bool(batches) and batches[-1].is_local and batches[-1].attempt <= 1
-
-    def is_recalled(self) -> bool:
-        """Return whether there are outstanding batches, and the leader has handed back all."""
-        batches = self.outstanding
-        return bool(batches) and all(each.recalled_attempt == each.attempt for each in batches)
-
     def has_patient_caller(self, now_seconds: float) -> bool:
         """Return whether a caller still waits for a batch whose outcome is unknown."""
         unknown = [each for each in self.outstanding if each.unresolved]
@@ -366,8 +275,7 @@ class Route:
 
     def set_members(self, members: tuple[int, ...], own_node: int) -> None:
         """Record the nodes that may lead the group."""
-        self.members = members
-        self.others = tuple(node for node in members if node != own_node)
+        self.members, self.others = members, _without(members, own_node)
 
     def learn(self, leader: int, term: int) -> None:
         """Record a leader, unless one of a newer term is known."""
@@ -375,10 +283,6 @@ class Route:
             self.leader = leader
             self.term = term
             self.is_held = False
-
-    def has_new_term(self) -> bool:
-        """Return whether a leader was elected while commands waited."""
-        return 0 <= self.waiting_term < self.term
 
     def deny(self, node: int, term: int) -> None:
         """Remember that `node` has said that it does not lead in `term`.
@@ -405,6 +309,10 @@ class Route:
             if not outbound.is_read:
                 return outbound.batch.sequence
         return self.sequence + 1
+
+
+def _without(members: tuple[int, ...], node: int) -> tuple[int, ...]:
+    return tuple([each for each in members if each != node])
 
 
 def poison_reads(outstanding: list[OutboundBatch]) -> None:

@@ -151,8 +151,7 @@ class Router(BatchSender):
     def add_group(self, group: int, members: tuple[int, ...]) -> None:
         """Start accepting commands for a group. `members` are asked for its leader."""
         if group not in self._routes:
-            route = self._routes[group] = self._new_route(group, members)
-            route.main = route
+            self._routes[group] = self._new_route(group, members)
 
     def _new_route(self, group: int, members: tuple[int, ...]) -> Route:
         return Route(group, members, self._node, self._new_session(), self._timeout)
@@ -232,8 +231,7 @@ class Router(BatchSender):
                 self._revisit(route)
             while (
                 route.queue.commands
-                and not route.is_being_recalled()
-                and not route.is_reading_locally()
+                and route.admits_batch()
                 and (len(route.outstanding) < self._batches_outstanding_max or self._fits(route))
                 and self._leaders.find(route)
             ):
@@ -268,7 +266,7 @@ class Router(BatchSender):
             route.is_busy = True
             self._busy.append(route)
 
-    def _form(self, route: Route, count_max: int) -> None:
+    def _form(self, route: Route, count_max: int, /) -> None:
         """Form one batch of the oldest commands, which waits to be sent then."""
         count_max = 1 if self._buggify("router.small_batch") else min(count_max, BATCH_COMMANDS_MAX)
         recalled_count = route.queue.recalled_count
@@ -287,7 +285,7 @@ class Router(BatchSender):
         self._writes.add(write_count)
         self._reads.add(count - write_count)
 
-    def _follow_leader(self, route: Route) -> None:
+    def _follow_leader(self, route: Route, /) -> None:
         """Send the waiting batches. If the leader has changed, resend those in flight first."""
         leader = self._leaders.find(route)
         target = route.outstanding[0].target
@@ -445,7 +443,7 @@ class Router(BatchSender):
                 return
         route.is_held = True
 
-    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _take_results(self, outbound: OutboundBatch, reply: Reply, /) -> None:
         results = reply.results
         if reply.start or not reply.is_last:
             is_page = self._take_page(outbound, reply)
@@ -484,13 +482,12 @@ class Router(BatchSender):
         if reply.table:
             self._note_moved(outbound, results, reply.table)
         route, batch = outbound.route, outbound.batch
-        route.doubt_seconds = 0.0
         if batch.sequence:
             route.done_session, route.done_sequence = batch.session, batch.sequence
         self._note_answer(outbound)
         self._finish(outbound, results)
 
-    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _page_arrived(self, outbound: OutboundBatch, reply: Reply, /) -> None:
         """Wait again for a reply that is on its way. The other groups do not wait for its end."""
         ticket, target = outbound.ticket, outbound.target
         self.newest_answered = max(self.newest_answered, ticket)
@@ -535,7 +532,7 @@ class Router(BatchSender):
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)
         self._deliver(outbound, results)
-        if (route.queue.commands or route.is_being_recalled()) and not route.is_dirty:
+        if route.queue.commands and not route.is_dirty:
             self._mark(route)
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
@@ -543,7 +540,7 @@ class Router(BatchSender):
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
         self._finish(outbound, [self.errors.get(error, error)] * len(outbound.slots))
 
-    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
+    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus, /) -> None:
         """Begin a new session: under the present session `outbound` will never be executed.
 
         The group has forgotten the session, as it was idle for too long, or cannot accept it.
@@ -637,7 +634,7 @@ class Router(BatchSender):
                     if not route.is_dirty:
                         self._mark(route)
 
-    def _end_waits(self, route: Route, due_seconds: float) -> None:
+    def _end_waits(self, route: Route, due_seconds: float, /) -> None:
         """Fail the unsent commands that are due, or all if no leader can come."""
         late_count = route.queue.count_due(due_seconds)
         if late_count:
@@ -679,7 +676,7 @@ class Router(BatchSender):
         """Set `Request.epoch` for the next batches of a group."""
         self._routes[group].epoch = epoch
 
-    def _is_late(self, route: Route, now_seconds: float) -> bool:
+    def _is_late(self, route: Route, now_seconds: float, /) -> bool:
         """Return whether a deadline has passed. Extend the deadlines if a caller still waits."""
         if all(each.deadline_seconds > now_seconds for each in route.outstanding):
             return False
@@ -705,11 +702,11 @@ class Router(BatchSender):
 
     # Extension points -------------------------------------------------------------------------
 
-    def _ready_count(self, route: Route) -> int:
+    def _ready_count(self, route: Route, /) -> int:
         """Return how many of the oldest waiting commands the next batch may take."""
         return len(route.queue.commands)
 
-    def _revisit(self, route: Route) -> None:
+    def _revisit(self, route: Route, /) -> None:
         """Handle the batches in flight before forming new ones."""
         self._follow_leader(route)
 
@@ -717,13 +714,13 @@ class Router(BatchSender):
         """Return the first attempt of a batch that `is_local`."""
         return outbound.batch
 
-    def _is_awaited(self, outbound: OutboundBatch) -> bool:
+    def _is_awaited(self, outbound: OutboundBatch) -> bool:  # noqa: ARG002
         """Return whether the next wave should wait for the reply."""
-        return not outbound.route.detour
+        return True
 
-    def _detour_of(self, outbound: OutboundBatch) -> int:
+    def _detour_of(self, outbound: OutboundBatch) -> int:  # noqa: ARG002
         """Return the number under which the leader keeps this batch in order with others."""
-        return outbound.route.detour
+        return 0
 
     def _left_ms(self, outbound: OutboundBatch) -> int:  # noqa: ARG002
         """Return `Request.left_ms` for an attempt that is sent now."""
@@ -734,10 +731,10 @@ class Router(BatchSender):
         outbound.prolong(now_seconds)
         outbound.route.queue.extend_deadlines()
 
-    def _note_answer(self, outbound: OutboundBatch) -> None:
+    def _note_answer(self, outbound: OutboundBatch, /) -> None:
         """Handle a batch whose results are about to be delivered."""
 
-    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply, /) -> None:
         """Handle BLOCKED or RECALLED."""
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:  # noqa: ARG002
@@ -751,14 +748,14 @@ class Router(BatchSender):
     def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
         """Handle the routing table of a reply to an outdated request."""
 
-    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+    def _deliver(self, outbound: OutboundBatch, results: list[Any], /) -> None:
         deliver(outbound.slots, outbound.positions, results)
 
-    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:  # noqa: ARG002
+    def _link_lost(self, route: Route, target: tuple[int, int], /) -> None:  # noqa: ARG002
         self._take_back(route)
         self._send_waiting(route)
 
-    def _unanswered(self, route: Route) -> str:  # noqa: ARG002
+    def _unanswered(self, route: Route, /) -> str:  # noqa: ARG002
         """Return the error for commands that timed out and were not executed."""
         return REMOVED if self._shared.is_removed else NO_LEADER
 

@@ -1,0 +1,187 @@
+"""The server's state on the routes and batches of the multi-Raft engine.
+
+A `KvRouter` creates only `KvRoute`s, and these create only `KvBatch`es, so the server may cast what
+the engine hands to it. They are subclasses, because a separate record would cost an allocation for
+each batch. The sections below name the modules of `router/` that own their fields.
+"""
+
+from collections.abc import Container
+from typing import Final, cast, final
+
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
+from rafterd.multiraft.routing.request_timeout import RequestTimeout
+
+_NO_LOCKS: Final[list[int]] = []
+"""Shared, since `KvBatch.locks` is only ever replaced."""
+
+
+@final
+class KvBatch(OutboundBatch):
+    """A batch of Redis commands in flight."""
+
+    __slots__ = (
+        "batches_in_flight", "final_positions", "formed_seconds", "granted_bytes", "is_full",
+        "locks", "lost_with", "named", "recalled_attempt", "reported_at", "reported_seconds",
+        "share", "wanted_attempt", "work_seconds",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        route: "KvRoute",
+        ticket: int,
+        batch: Batch,
+        slots: list[Completion],
+        positions: list[int],
+        deadline_seconds: float,
+    ) -> None:
+        super().__init__(route, ticket, batch, slots, positions, deadline_seconds)
+        self.lost_with: tuple[int, int] | None = None
+        """The last shard whose link broke while it had this batch, if that has scripts."""
+
+        # detours.py
+        self.wanted_attempt = -1
+        """The last attempt that a RECALL has named."""
+        self.recalled_attempt = -1
+        """The last attempt that the leader has handed back, since it waited for `locks`."""
+        self.locks = _NO_LOCKS
+
+        # ../deferred_reads.py
+        self.final_positions: Container[int] = ()
+        """With a limit: the commands that cannot be repeated."""
+        self.granted_bytes = 0
+        """The size of the replies to its reads that were deferred before."""
+
+        # backlog.py, batch_pace.py and deadlines.py
+        self.formed_seconds = 0.0
+        """When it was formed; 0 for the repetitions of an inquiry."""
+        self.is_full = False
+        """Whether it has left commands in the queue."""
+        self.share = 0.0
+        """Its expected work, as a part of a full batch."""
+        self.batches_in_flight = 1
+        """How many were in flight on its route when it was formed."""
+        self.work_seconds = self.reported_seconds = 0.0
+        """For how long the leader has reported work, and when it last did."""
+        self.reported_at = -1
+        """The position in its last keepalive."""
+        self.named: list[int] | None = None
+        """A sample of the commands that the leader has reported to work on."""
+
+    @property
+    def kv_route(self) -> "KvRoute":
+        """`route`, with the server's type."""
+        return cast("KvRoute", self.route)
+
+
+@final
+class KvRoute(Route):
+    """A route to a Redis group: its main route, a detour, a lane, or an inquiry."""
+
+    __slots__ = (
+        "backlog_seconds", "batch_seconds", "busy_seconds", "detour", "detours", "doubt_seconds",
+        "flight_count", "forward_until_seconds", "idle_seconds", "lane", "locked_seconds", "main",
+        "named_seconds", "needs_recall", "progress_seconds", "sweep_seconds", "swept_seconds",
+        "waiting_term", "worked_seconds",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        group: int,
+        members: tuple[int, ...],
+        own_node: int,
+        session: int,
+        timeout: RequestTimeout,
+    ) -> None:
+        super().__init__(group, members, own_node, session, timeout)
+        self.main: KvRoute | None = None
+        """The route that connections take by default; None for lanes and inquiries."""
+        self.lane = 0
+
+        # detours.py
+        self.detour = 0
+        self.detours: dict[int, KvRoute] = {}
+        self.needs_recall = False
+        self.locked_seconds = float("-inf")
+        """When a batch was last known to wait for a lock."""
+        self.doubt_seconds = 0.0
+        """A timed-out batch may remain queued at the leader until this time."""
+        self.swept_seconds = 0.0
+        """When idle connections last returned from this detour."""
+
+        # abandoned.py
+        self.waiting_term = -1
+        """The term at the last tick, if commands were waiting then; otherwise -1."""
+
+        # follower_reads.py
+        self.forward_until_seconds = 0.0
+        """Reads bypass the local follower until this time."""
+
+        # deadlines.py
+        self.busy_seconds = float("-inf")
+        """When the leader was last known to work on a long batch."""
+        self.named_seconds = float("-inf")
+        """When that was last a batch of this route."""
+        self.progress_seconds = float("-inf")
+        """When a busy leader was last seen to go on to another command."""
+
+        # backlog.py
+        self.backlog_seconds = float("-inf")
+        """When the leader last answered a full batch."""
+        self.batch_seconds = 0.0
+        """The time of recent full batches. It rises at once, and falls slowly."""
+        self.flight_count = 1
+        """About how many commands were in flight with the last of them."""
+        self.sweep_seconds = 0.0
+        """When its backlog may be swept again."""
+
+        # batch_pace.py
+        self.worked_seconds = float("-inf")
+        """When a batch last kept the leader busy."""
+        self.idle_seconds = float("inf")
+        """The time of a round trip without the leader's work."""
+
+    @property
+    def batches(self) -> list[KvBatch]:
+        """`outstanding`, with the server's type."""
+        return cast("list[KvBatch]", self.outstanding)
+
+    def new_batch(
+        self,
+        ticket: int,
+        batch: Batch,
+        slots: list[Completion],
+        positions: list[int],
+        deadline_seconds: float,
+    ) -> OutboundBatch:
+        return KvBatch(self, ticket, batch, slots, positions, deadline_seconds)
+
+    def admits_batch(self) -> bool:
+        return not self.outstanding or not (self.is_being_recalled() or self.is_reading_locally())
+
+    def with_detours(self) -> "list[KvRoute]":
+        """Return this route and its detours."""
+        return [self, *self.detours.values()]
+
+    def is_being_recalled(self) -> bool:
+        """Return whether no batch may follow: it would overtake those that are handed back."""
+        if not self.outstanding:
+            return False
+        last = self.batches[-1]
+        return last.wanted_attempt == last.attempt
+
+    def is_reading_locally(self) -> bool:
+        """Return whether no batch may follow, because a follower read could see its writes."""
+        batches = self.outstanding
+        return bool(batches) and batches[-1].is_local and batches[-1].attempt <= 1
+
+    def is_recalled(self) -> bool:
+        """Return whether there are outstanding batches, and the leader has handed back all."""
+        if not self.outstanding:
+            return False
+        return all(each.recalled_attempt == each.attempt for each in self.batches)
+
+    def has_new_term(self) -> bool:
+        """Return whether a leader was elected while commands waited."""
+        return 0 <= self.waiting_term < self.term
