@@ -14,6 +14,7 @@ BACKLOG = ROUTING + "backlog:"
 BATCH_PACE = ROUTING + "batch_pace:BatchPace."
 BULK_LOAD = OVERLOAD + "bulk_load:note_pipeline"
 CONTROL = OVERLOAD + "control:OverloadControl."
+DEADLINES = ROUTING + "deadlines:"
 LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
 PATIENCE = OVERLOAD + "patience:"
 REPLY_QUEUE = CONNECTION + "reply_queue:ReplyQueue."
@@ -165,43 +166,43 @@ BACKLOGS = (
     rule(
         "backlog-refuses-nobody",
         "single commands wait in a backlog beyond their timeout",
-        (BACKLOG + "sweep", "if late_count:", "if False:"),
+        (DEADLINES + "refuse_due", "if late_count:", "if False:"),
         LOAD + "a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt[one node]",
     ),
     rule(
         "nobody-passes-loaders",
         "single commands wait behind all long pipelines",
-        (BACKLOG + "sweep", "pace.filled <= _PASSING_SHARE_MAX", "False"),
+        (BACKLOG + "may_pass_loaders", "pace.filled <= _PASSING_SHARE_MAX", "False"),
         LOAD + "a_bulk_load_only_takes_its_time[one node]",
     ),
     rule(
         "batch-leaves-without-time",
         "a batch that has queued for long times out in flight",
-        (BACKLOG + "grant_time", "min(now_seconds + seconds,", "min(now_seconds,"),
+        (DEADLINES + "grant_time", "min(now_seconds + seconds,", "min(now_seconds,"),
         LOAD + "a_bulk_load_only_takes_its_time[six routers]",
     ),
     rule(
         "recall-not-awaited",
         "batches that wait for locks at a saturated leader time out in doubt",
-        (BACKLOG + "awaits_recall", "if route.main is None or", "if True or"),
+        (DEADLINES + "awaits_recall", "if route.main is None or", "if True or"),
         SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",
     ),
     rule(
         "stall-ends-load",
         "long pipelines fail at a short stall, since the queue has used up their time",
-        (BACKLOG + "carry_over", "if now_seconds < end_seconds:", "if False:"),
+        (DEADLINES + "carry_over", "if now_seconds < end_seconds:", "if False:"),
         EVENTS + "a_bulk_load_outlasts_a_stall_that_is_shorter_than_the_timeout",
     ),
     rule(
         "load-waits-for-ever",
         "long pipelines wait although their leader makes no progress",
-        (BACKLOG + "carry_over", "route.progress_seconds + route", "now_seconds + route"),
+        (DEADLINES + "carry_over", "route.progress_seconds + route", "now_seconds + route"),
         LOAD + "a_bulk_load_does_not_wait_beyond_the_timeout_for_one_long_script",
     ),
     rule(
         "write-sent-too-late",
         "behind long work, a write leaves too late to be handed back",
-        (ROUTER + "_refuse_late", "if count:", "if False:"),
+        (DEADLINES + "count_unsendable", "not _is_behind_long_work(route, now_seconds)", "True"),
         BYSTANDERS + "behind_long_work_no_write_is_sent_too_late_to_be_given_back",
     ),
 )
@@ -210,19 +211,19 @@ PROGRESS = (
     rule(
         "progress-gives-writes-no-time",
         "writes in flight time out in doubt while their leader works through those before them",
-        (BACKLOG + "note_progress", "if not each.is_read:", "if False:"),
+        (DEADLINES + "_note_progress", "if not each.is_read:", "if False:"),
         LOAD + "a_first_batch_that_outlasts_the_timeout_leaves_no_outcome_in_doubt",
     ),
     rule(
         "loaders-are-bystanders",
         "long pipelines in flight fail while their leader works for others",
-        (ROUTING + "bystanders:Owners.add_waiting", "in owners:", "in ():"),
+        (DEADLINES + "Owners.add_waiting", "in owners:", "in ():"),
         SLOW + "a_long_pipeline_waits_for_the_slow_scripts_of_another_client_in_its_batch",
     ),
     rule(
         "late-load-not-requeued",
         "long pipelines fail when their leader hands them back",
-        (BACKLOG + "requeue_late", "if not is_moving or", "if True or"),
+        (DEADLINES + "requeue_late", "if not is_moving or", "if True or"),
         SLOW + "long_pipelines_at_several_nodes_wait_for_each_others_slow_scripts",
     ),
     rule(
@@ -297,7 +298,7 @@ EARLY_REFUSALS = (
     rule(
         "queued-in-vain",
         "a queued command is executed although its client will not wait for it",
-        (BACKLOG + "_refuse_hopeless", "if True in verdicts.values():", "if False:"),
+        (BACKLOG + "refuse_hopeless", "if True in verdicts.values():", "if False:"),
         REFUSALS + "a_long_pipeline_whose_client_waits_is_refused_before_its_timeout",
     ),
     rule(

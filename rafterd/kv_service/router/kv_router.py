@@ -12,7 +12,7 @@ Beyond the invariants of `Router`, it keeps these:
   keeps the epoch at which its transaction began.
 - A command of a connection that is refused with MOVED gets no result here: its batch goes to
   `refused`, for the `Rerouter`.
-- Long work keeps all batches of a route in flight, but only its owner waits beyond its deadline.
+- Only the rules in `deadlines.py` give a command more time.
 """
 
 from typing import Any, Final, cast
@@ -33,12 +33,10 @@ from rafter_kv.data.machine.steps import (
     is_commit_step,
     is_finish,
     transaction_length,
-    transaction_start,
 )
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.server.front_end.in_flight.reply_slot import (
     CommandSource,
-    Replies,
     ReplySlot,
     charge_each,
 )
@@ -52,18 +50,33 @@ from rafterd.kv_service.kv_route import KvBatch, KvRoute
 from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.kv_service.router.abandoned import drop_abandoned, is_abandoned
 from rafterd.kv_service.router.backlog import (
-    awaits_recall,
-    carry_over,
+    begin_sweep,
     expected_seconds,
-    grant_time,
     has_backlog,
     is_standing,
-    note_progress,
-    requeue_late,
-    sweep,
+    may_pass_loaders,
+    note_full_batch,
+    refuse_hopeless,
 )
 from rafterd.kv_service.router.batch_pace import WORK_SECONDS, BatchPace, note_work
-from rafterd.kv_service.router.bystanders import Owners
+from rafterd.kv_service.router.bystanders import answer_bystanders
+from rafterd.kv_service.router.deadlines import (
+    ENTRY_SECONDS,
+    Owners,
+    awaits_recall,
+    carry_over,
+    count_unsendable,
+    grant_time,
+    keep_in_flight,
+    lane_deadline,
+    note_keepalive,
+    note_owner,
+    overdue_reads,
+    postpone_loaders,
+    postpone_owners,
+    refuse_due,
+    requeue_late,
+)
 from rafterd.kv_service.router.detours import (
     ASIDE,
     STAY_SECONDS,
@@ -81,7 +94,6 @@ from rafterd.multiraft.routing.batch_forming import (
 )
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.requests import (
-    LATE_SHARE,
     Reply,
     ReplyStatus,
     Request,
@@ -89,7 +101,6 @@ from rafterd.multiraft.routing.requests import (
 )
 from rafterd.multiraft.routing.router import UNKNOWN_OUTCOME, Router
 
-_ENTRY_SECONDS: Final = 0.5
 _PRECISION_SECONDS: Final = 0.05
 _STEPS: Final = 2
 """A cross-group transaction takes about this many round trips."""
@@ -148,8 +159,10 @@ class KvRouter(Router):
             if route.detour:
                 return_idle(route, now_seconds)
             if has_owners and route.main is not None:
-                self._answer_bystanders(route, now_seconds)
-                if now_seconds < route.named_seconds + _ENTRY_SECONDS:
+                postpone_owners(route, self._owners, now_seconds)
+                if unknown_count := answer_bystanders(route, self._owners, now_seconds):
+                    self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
+                if now_seconds < route.named_seconds + ENTRY_SECONDS:
                     self._report_bystanders(route)
             if self.deferred.waiting and any(are_unread := self.deferred.abandoned_in(route)):
                 self._fail_waiting(route, NOT_STARTED, route.queue.postpone_others(are_unread))
@@ -203,33 +216,19 @@ class KvRouter(Router):
         if has_backlog(route, due_seconds):
             if is_standing(route):
                 self.overload.note_overload(due_seconds)
-                sweep(route, self._pace, due_seconds)
+                self._sweep(route, due_seconds)
             return
         carry_over(route, due_seconds)
-        if _is_behind_long_work(route, due_seconds):
-            self._refuse_late(route, due_seconds)
+        if late_count := count_unsendable(route, self._owners, due_seconds):
+            self._fail_waiting(route, self._unanswered(route), late_count)
         super()._end_waits(route, due_seconds)
 
-    def _refuse_late(self, route: KvRoute, now_seconds: float) -> None:
-        """Fail the unsent commands that the leader could not give back in time. Owners may wait."""
-        count = route.queue.count_due(now_seconds + self._timeout.seconds / LATE_SHARE)
-        slots = route.queue.slots
-        count = next((at for at in range(count) if self._owners.has(slots[at].source)), count)
-        if count:
-            self._fail_waiting(route, self._unanswered(route), count)
-
-    def _answer_bystanders(self, route: KvRoute, now_seconds: float) -> None:
-        if (
-            route.outstanding
-            and not has_backlog(route, now_seconds)  # which has its own rules
-            and route.outstanding[0].due_seconds < route.outstanding[0].deadline_seconds
-        ):
-            self._owners.postpone(route)
-        for outbound in [*route.batches]:
-            if outbound.due_seconds <= now_seconds < outbound.deadline_seconds:
-                unknown_count = self._owners.answer_others(outbound)
-                if unknown_count:
-                    self._counters[Counter.TIMEOUTS_TOTAL] += unknown_count
+    def _sweep(self, route: KvRoute, now_seconds: float) -> None:
+        if begin_sweep(route, now_seconds):
+            refuse_hopeless(route, self._pace)
+            refuse_due(route, now_seconds)
+            if may_pass_loaders(route, self._pace):
+                postpone_loaders(route)
 
     def _report_bystanders(self, route: KvRoute) -> None:
         """Tell the leader of those who wait here for a script, so that its searches give way."""
@@ -289,17 +288,9 @@ class KvRouter(Router):
         """
         route = self._lane_route(lane, group)
         route.queue.add_unit(commands, True, slot, 0)
-        route.queue.set_deadline(self._deadline_of(slot))
+        route.queue.set_deadline(lane_deadline(slot, self._timeout.seconds, self._now_seconds()))
         if not route.is_dirty:
             self._mark(route)
-
-    def _deadline_of(self, slot: Completion) -> float:
-        """Return when to give up a request on a lane. Each has enough time for one log entry."""
-        now_seconds, timeout_seconds = self._now_seconds(), self._timeout.seconds
-        wanted_seconds = slot.deadline_seconds() if isinstance(slot, Replies) else 0.0
-        if wanted_seconds <= now_seconds:
-            return now_seconds + timeout_seconds
-        return max(wanted_seconds, now_seconds + min(timeout_seconds, _ENTRY_SECONDS))
 
     def call_on_lane(
         self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
@@ -308,7 +299,7 @@ class KvRouter(Router):
         route, count = self._lane_route(lane, group), len(commands)
         self.newest_ticket += 1
         batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
-        deadline_seconds = self._deadline_of(slot)
+        deadline_seconds = lane_deadline(slot, self._timeout.seconds, self._now_seconds())
         outbound = KvBatch(
             route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
         )
@@ -456,10 +447,7 @@ class KvRouter(Router):
         now_seconds = self._now_seconds()
         seconds = now_seconds - outbound.formed_seconds
         if route.main is not None and outbound.is_full:
-            route.backlog_seconds = route.main.backlog_seconds = now_seconds
-            route.progress_seconds = route.main.progress_seconds = now_seconds
-            route.flight_count = len(outbound.slots) * outbound.batches_in_flight
-            route.batch_seconds = max(seconds, (seconds + 3 * route.batch_seconds) / 4)
+            note_full_batch(route, route.main, outbound, now_seconds)
             # Larger windows would only lengthen the queue.
             seconds = min(seconds, route.idle_seconds + WORK_SECONDS)
         if outbound.reported_seconds:
@@ -522,40 +510,18 @@ class KvRouter(Router):
     def _page_arrived(self, base: OutboundBatch, reply: Reply, /) -> None:
         """Note for whom the leader works. Only that extends the deadline of a batch."""
         outbound = cast("KvBatch", base)
-        route, slots, now_seconds = outbound.kv_route, outbound.slots, self._now_seconds()
-        route.busy_seconds = outbound.sent_seconds = now_seconds
+        main, now_seconds = self._main_route(outbound.route.group), self._now_seconds()
         at = reply.start + max(0, len(reply.results) - 1)
         note_work(outbound, reply, at, now_seconds)
-        if route.main is not None and not reply.results:
-            start = transaction_start(outbound.batch.commands, at)
-            if outbound.reported_at not in (-1, start):
-                note_progress(route, self._owners, now_seconds)
-            outbound.reported_at = start
-        # A batch may have spent its time behind locks, or behind a backlog of the same leader.
-        if route.detour or has_backlog(self._main_route(route.group), outbound.formed_seconds):
-            grant_time(outbound, now_seconds)
-        slot = slots[at] if at < len(slots) else None
-        if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
-            self.newest_answered = max(self.newest_answered, outbound.ticket)
-            return
-        if route.main is None:
-            self._owners.add(route.lane, route, now_seconds)
-        elif reply.results or self.feature_level >= PROGRESS_LEVEL:
-            self._owners.add(slot.source, route, now_seconds)
+        note_keepalive(outbound, reply, at, main, self._owners, now_seconds)
+        is_exact = bool(reply.results) or self.feature_level >= PROGRESS_LEVEL
+        if note_owner(outbound, at, is_exact, self._owners, now_seconds):
+            super()._page_arrived(outbound, reply)
         else:
-            for each in slots:
-                self._owners.add(each.source, route, now_seconds)
-        super()._page_arrived(outbound, reply)
+            self.newest_answered = max(self.newest_answered, outbound.ticket)
 
     def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
-        """Keep all batches of the route in flight, since they would time out together."""
-        route = cast("KvRoute", outbound.route)
-        route.busy_seconds = outbound.sent_seconds = now_seconds
-        if route.main is not None or self._owners.has(route.lane):
-            for each in route.outstanding:
-                each.prolong(now_seconds)
-            if route.main is None:
-                route.queue.extend_deadlines()
+        keep_in_flight(cast("KvBatch", outbound), self._owners, now_seconds)
 
     def _take_lock_report(self, base: OutboundBatch, reply: Reply, /) -> None:
         outbound = cast("KvBatch", base)
@@ -624,20 +590,13 @@ class KvRouter(Router):
             super()._link_lost(route, target)
 
     def _is_late(self, base: Route, now_seconds: float, /) -> bool:
-        """Fail reads alone behind long work: a timeout would leave later writes in doubt."""
         route = cast("KvRoute", base)
         if not super()._is_late(route, now_seconds) or awaits_recall(route, now_seconds):
             return False
-        if not _is_behind_long_work(route, now_seconds):
-            return True
-        batches = [*route.outstanding]
-        overdue = [each for each in batches if each.deadline_seconds <= now_seconds]
-        are_first = len(overdue) < len(batches) and overdue == batches[: len(overdue)]
-        if not (are_first and all(each.is_read for each in overdue)):
-            return True
-        for outbound in overdue:
+        reads = overdue_reads(route, now_seconds)
+        for outbound in reads:
             self._fail(outbound, self._unanswered(route))
-        return False
+        return not reads
 
     def _time_out(self, route: Route) -> None:
         inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
@@ -651,14 +610,9 @@ class KvRouter(Router):
         route = cast("KvRoute", base)
         if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
             return TOO_LATE
-        if self._now_seconds() < route.busy_seconds + _ENTRY_SECONDS:
+        if self._now_seconds() < route.busy_seconds + ENTRY_SECONDS:
             return NOT_STARTED
         return super()._unanswered(route)
-
-
-def _is_behind_long_work(route: KvRoute, now_seconds: float) -> bool:
-    """Return whether the leader has just sent keepalives on a route that is not a lane."""
-    return route.main is not None and now_seconds < route.busy_seconds + _ENTRY_SECONDS
 
 
 def _may_crash_leaders(route: KvRoute, target: tuple[int, int]) -> bool:

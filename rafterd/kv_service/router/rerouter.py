@@ -35,6 +35,7 @@ from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.server.transactions.deadlines import SHARED_PART_MIN
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
+from rafterd.kv_service.router.deadlines import rerouted_deadline
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -229,8 +230,7 @@ class Rerouter:
                 router.is_draining = True
             elif not backlog.in_flight:
                 backlog.source.waits_like_load = connection.only_waits
-                if connection.only_waits:  # its time in queues does not count
-                    backlog.deadline_seconds = 0.0
+                backlog.deadline_seconds = rerouted_deadline(connection, backlog.deadline_seconds)
                 count += self._continue(backlog)
             if not (backlog.in_flight or backlog.waiting):
                 del self._backlogs[connection]

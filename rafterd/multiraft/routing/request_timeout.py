@@ -1,8 +1,12 @@
-"""Where the deadlines of a router's commands come from.
+"""The request timeout of a router, from which the deadlines of its commands start.
 
 A command has one deadline. Its `CommandQueue` holds it while the command waits, and its
 `OutboundBatch` while it is in flight. It passes from one to the other, and to another route, with
 the command. Commands that share a batch share the deadline of the first.
+
+The engine extends a deadline in four cases: a request is large (`OutboundBatch.note_posted`), a
+keepalive or page of its reply arrives (`Router._page_arrived`), that reply queues behind a long one
+(`Router._prolong_behind_pages`), or its caller has a longer timeout (`Router._is_late`).
 """
 
 from collections.abc import Callable

@@ -41,6 +41,14 @@ def test_an_extension_never_shortens_a_deadline() -> None:
     assert (batch.due_seconds, batch.deadline_seconds) == (9.0, 11.0)
 
 
+def test_a_large_request_gets_time_to_be_decoded() -> None:
+    batch = outbound((ME, "SET k 1"))
+    for attempt in (1, 2):
+        batch.attempt = attempt
+        batch.note_posted([bytes((16 << 20) - 64)], 0.0)
+        assert batch.deadline_seconds == batch.due_seconds == 9.0 + 2
+
+
 def test_a_batch_that_is_taken_apart_keeps_its_writes_and_its_deadline() -> None:
     queue = outbound((ME, "GET a"), (YOU, "SET a 1")).as_queue()
     assert queue.commands == [[b"GET", b"a"], [b"SET", b"a", b"1"]]
