@@ -296,7 +296,7 @@ class GroupCounter(engine.GroupCounter):
     """The same for the keys with an expiry time."""
     DATA_BYTES = counter()
     APPLIED_EARLIER = counter()
-    """The applied index some seconds ago: see `rafterd.serving.usable_replicas`."""
+    """The applied index some seconds ago: see `rafterd.serving.status.usable_replicas`."""
     UNHEARD = counter()
     """Up to four voters from which nothing arrives, packed by `pack_nodes`."""
     IS_CATCHING_UP = counter()

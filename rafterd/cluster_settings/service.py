@@ -41,8 +41,8 @@ from rafterd.counters import Counter
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.serving.connections.node_users import NO_FILE
 from rafterd.serving.front import ClientFront
-from rafterd.serving.node_users import NO_FILE
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

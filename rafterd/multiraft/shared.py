@@ -46,7 +46,7 @@ SHARDING_WORDS: Final = 8
 LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 65_536
-"""For the statistics of commands and errors. `rafterd.serving.counts` has their layout."""
+"""For the statistics of commands and errors. `rafterd.serving.status.counts` has their layout."""
 SUMMARY_BYTES: Final = 576 << 10
 """`rafterd.pubsub.summaries` has their layout."""
 SETTINGS_WORDS: Final = 8

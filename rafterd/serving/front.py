@@ -50,19 +50,19 @@ from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.multiraft.admin import AdminMessage
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.serving.client_budget import ClientBudget
-from rafterd.serving.client_ids import ClientIds
-from rafterd.serving.counts import ClientCounts
-from rafterd.serving.information import node_information
-from rafterd.serving.leader_moves import LeaderMoves
-from rafterd.serving.node_status import StatusGatherer
-from rafterd.serving.node_users import NodeUsers
-from rafterd.serving.node_watch import NodeWatch
-from rafterd.serving.part_requests import PartRequests
-from rafterd.serving.quorum_guard import QuorumGuard
-from rafterd.serving.shard_queries import ShardLinks
-from rafterd.serving.stand_ins import StandIns
-from rafterd.serving.wait_sampler import WaitSampler
+from rafterd.serving.backups.part_requests import PartRequests
+from rafterd.serving.connections.client_budget import ClientBudget
+from rafterd.serving.connections.client_ids import ClientIds
+from rafterd.serving.connections.node_users import NodeUsers
+from rafterd.serving.connections.node_watch import NodeWatch
+from rafterd.serving.connections.shard_queries import ShardLinks
+from rafterd.serving.connections.stand_ins import StandIns
+from rafterd.serving.status.counts import ClientCounts
+from rafterd.serving.status.information import node_information
+from rafterd.serving.status.leader_moves import LeaderMoves
+from rafterd.serving.status.node_status import StatusGatherer
+from rafterd.serving.status.quorum_guard import QuorumGuard
+from rafterd.serving.status.wait_sampler import WaitSampler
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

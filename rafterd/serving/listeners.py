@@ -20,8 +20,8 @@ from rafterd.boot import ShardBoot
 from rafterd.config.tls import TlsUpdate
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
-from rafterd.serving.accept_queue import AcceptQueue
-from rafterd.serving.connection_mover import ConnectionMover
+from rafterd.serving.connections.accept_queue import AcceptQueue
+from rafterd.serving.connections.connection_mover import ConnectionMover
 from rafterd.serving.front import ClientFront
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -9,11 +9,11 @@ from rafterd.boot import ShardBoot
 from rafterd.counters import Counter
 from rafterd.integrity.checker import Checker
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.serving.archive_log import ArchiveLog
-from rafterd.serving.archive_parts import ArchiveParts
-from rafterd.serving.backup_images import FREE_BYTES_MIN, BackupImages
-from rafterd.serving.part_requests import PartRequests
-from rafterd.serving.saves import Saves
+from rafterd.serving.backups.archive_log import ArchiveLog
+from rafterd.serving.backups.archive_parts import ArchiveParts
+from rafterd.serving.backups.backup_images import FREE_BYTES_MIN, BackupImages
+from rafterd.serving.backups.part_requests import PartRequests
+from rafterd.serving.backups.saves import Saves
 
 _FREE_BYTES_PER_BYTE: Final = 4
 """What must stay free for each byte of unarchived log. The WAL may take twice its live size."""

@@ -33,7 +33,7 @@ from rafterd.multiraft.host.replica_making import Unservable
 from rafterd.multiraft.routing.requests import Request
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
-from rafterd.serving.backup_images import BackupImages
+from rafterd.serving.backups.backup_images import BackupImages
 from rafterd.shard.startup import initial_membership
 
 logger = logging.getLogger(f"rafter.{__name__}")

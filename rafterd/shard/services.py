@@ -39,12 +39,12 @@ from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.serving.front import ClientFront
-from rafterd.serving.leader_moves import LeaderMoves
 from rafterd.serving.listeners import ClientListeners
-from rafterd.serving.move_watch import MoveWatch
-from rafterd.serving.node_status import StatusGatherer
-from rafterd.serving.port_watch import PortWatch
-from rafterd.serving.replica_watch import ReplicaWatch
+from rafterd.serving.status.leader_moves import LeaderMoves
+from rafterd.serving.status.move_watch import MoveWatch
+from rafterd.serving.status.node_status import StatusGatherer
+from rafterd.serving.status.port_watch import PortWatch
+from rafterd.serving.status.replica_watch import ReplicaWatch
 from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script

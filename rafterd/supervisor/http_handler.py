@@ -15,7 +15,7 @@ from rafterd.config.schema import Config
 from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.resident_memory import node_resident_bytes
-from rafterd.serving.counts import CountReader
+from rafterd.serving.status.counts import CountReader
 from rafterd.supervisor.health import (
     HealthCheck,
     HealthSource,

@@ -40,7 +40,7 @@ from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import CounterTable
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
-from rafterd.serving.counts import CountReader
+from rafterd.serving.status.counts import CountReader
 from rafterd.supervisor.health import ShardHealth
 
 Row = tuple[list[str], memoryview]

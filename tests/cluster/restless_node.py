@@ -5,7 +5,7 @@ Run it in place of `rafterd`, by `Node.module` or `kit.MODULE`.
 
 import runpy
 
-from rafterd.serving.connection_mover import RESTLESS
+from rafterd.serving.connections.connection_mover import RESTLESS
 from rafterd.shard.services import REAL_ENVIRONMENT
 
 if __name__ == "__main__":

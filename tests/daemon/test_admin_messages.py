@@ -21,13 +21,13 @@ from rafterd.multiraft.leaders.leadership import Lead, Unwilling
 from rafterd.multiraft.leaders.progress_watch import DelayReport
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.sentinel.service import PackedReport, PackedView
-from rafterd.serving.node_redirects import Invalidate, TargetGone
-from rafterd.serving.node_status import RelayedReport, StatusRequest
-from rafterd.serving.node_watch import Monitored
-from rafterd.serving.part_requests import PartAnswer, PartQuery
-from rafterd.serving.shard_queries import ShardAnswer, ShardQuery
-from rafterd.serving.stand_ins import StoodIn
-from rafterd.serving.status_report import StatusReport
+from rafterd.serving.backups.part_requests import PartAnswer, PartQuery
+from rafterd.serving.connections.node_redirects import Invalidate, TargetGone
+from rafterd.serving.connections.node_watch import Monitored
+from rafterd.serving.connections.shard_queries import ShardAnswer, ShardQuery
+from rafterd.serving.connections.stand_ins import StoodIn
+from rafterd.serving.status.node_status import RelayedReport, StatusRequest
+from rafterd.serving.status.status_report import StatusReport
 from rafterd.shard.address_space import SpareSpace
 from rafterd.shard.memory import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Self
 
-from rafterd.serving.backup_images import FREE_BYTES_MIN
+from rafterd.serving.backups.backup_images import FREE_BYTES_MIN
 from tests.cluster.kit import HOST, Cluster, Node
 from tests.faults.cluster import Network, cluster_behind_proxies, proxy_before
 from tests.faults.proxy import CUT

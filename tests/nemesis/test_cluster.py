@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.serving.backup_images import FREE_BYTES_MIN
+from rafterd.serving.backups.backup_images import FREE_BYTES_MIN
 from tests.faults.cluster import Network
 from tests.faults.proxy import NO_FAULTS, Proxy, Way
 from tests.nemesis.cluster import (

@@ -25,7 +25,7 @@ from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
 from rafterd.multiraft.shared_text import SharedText
 from rafterd.recovery.recovery import open_recovery
-from rafterd.serving.connection_mover import RESTLESS
+from rafterd.serving.connections.connection_mover import RESTLESS
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network, PairEnd

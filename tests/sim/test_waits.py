@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from rafterd.serving.leader_moves import MOVES_MAX
-from rafterd.serving.wait_sampler import CONNECTIONS_MAX
+from rafterd.serving.status.leader_moves import MOVES_MAX
+from rafterd.serving.status.wait_sampler import CONNECTIONS_MAX
 from rafterd.supervisor.metrics import NodeCollector
 from tests.sim.scripted import ask, let_pass, scripted, send
 

@@ -18,9 +18,9 @@ from rafterd.cluster_map.layout import AS_FOUNDED, Layout
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.multiraft.routing.requests import Request
-from rafterd.serving import archive_parts
-from rafterd.serving.archive_parts import ArchiveParts
-from rafterd.serving.backup_images import PART_BYTES, BackupImages
+from rafterd.serving.backups import archive_parts
+from rafterd.serving.backups.archive_parts import ArchiveParts
+from rafterd.serving.backups.backup_images import PART_BYTES, BackupImages
 from tests.daemon.shard_kit import RunningServices
 from tests.kv.data.machine.kit import Log, write
 from tests.support.waiting import until

@@ -27,10 +27,10 @@ from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.backups.part_requests import PartRequests
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
-from rafterd.serving.leader_moves import LeaderMoves
-from rafterd.serving.node_status import StatusGatherer
-from rafterd.serving.part_requests import PartRequests
+from rafterd.serving.status.leader_moves import LeaderMoves
+from rafterd.serving.status.node_status import StatusGatherer
 from tests.daemon.fakes import FakeScheduler, lone_hub
 from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config

@@ -15,7 +15,7 @@ from rafterd.config.loading import load_config
 from rafterd.counters import Counter, GroupCounter, PeerCounter
 from rafterd.multiraft.counters import CounterId, GroupState
 from rafterd.multiraft.shared import SharedState
-from rafterd.serving.counts import ClientCounts
+from rafterd.serving.status.counts import ClientCounts
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metrics import Exposition, NodeCollector, collect_client_metrics
 from tests.daemon.fakes import lone_hub
