@@ -42,7 +42,7 @@ from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.listener import Listener
 from rafterd.multiraft.snapshot.express_files import ExpressFiles
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME
-from rafterd.shard.interpreter import SWITCH_SECONDS
+from rafterd.shard.memory.interpreter import SWITCH_SECONDS
 
 HOST = "127.0.0.1"
 FIRST_GROUP, GROUP = 1, 2

@@ -33,7 +33,7 @@ from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.multiraft.snapshot.sender import paced_snapshot
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME, paced
-from rafterd.shard.interpreter import prepare_process, set_objects_aside
+from rafterd.shard.memory.interpreter import prepare_process, set_objects_aside
 
 Result = TypeVar("Result")
 

@@ -24,7 +24,7 @@ def run() -> None:
 
     if not is_compiled():
         sys.exit(f"{build} is not compiled, or has changed since")
-    from rafterd.shard import defragmenter
+    from rafterd.shard.memory import defragmenter
 
     # The resident memory includes callgrind's, which a shard would take for waste.
     vars(defragmenter)["WASTE_BYTES_MIN"] = sys.maxsize

@@ -10,7 +10,7 @@ from rafter_kv.data.search.builder import NO_FIGURES, Figures
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.engine.engine import Engine
 from rafterd.shard.index_host import IndexHost
-from rafterd.shard.memory import ShardMemory
+from rafterd.shard.memory.limit import ShardMemory
 
 LIVE_BYTES_MAX: Final = 128 << 20
 """The memory budget of a shard for unpacked small collections."""

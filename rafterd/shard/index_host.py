@@ -10,7 +10,7 @@ from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.results import printable
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.engine.engine import Engine
-from rafterd.shard.memory import ShardMemory
+from rafterd.shard.memory.limit import ShardMemory
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -25,9 +25,9 @@ from rafterd.shard.control import (
     send_control,
     send_fatal,
 )
-from rafterd.shard.interpreter import prepare_process, set_objects_aside
-from rafterd.shard.process_metrics import ProcessMetrics
-from rafterd.shard.reclaimer import Reclaimer
+from rafterd.shard.memory.interpreter import prepare_process, set_objects_aside
+from rafterd.shard.memory.process_metrics import ProcessMetrics
+from rafterd.shard.memory.reclaimer import Reclaimer
 from rafterd.shard.saturation import Clocks, SaturationGauge, busy_clock
 from rafterd.shard.services import ShardServices
 from rafterd.shard.startup import is_disk_full_error, wait_for_disk_space

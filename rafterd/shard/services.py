@@ -45,19 +45,19 @@ from rafterd.serving.status.move_watch import MoveWatch
 from rafterd.serving.status.node_status import StatusGatherer
 from rafterd.serving.status.port_watch import PortWatch
 from rafterd.serving.status.replica_watch import ReplicaWatch
-from rafterd.shard.address_space import AddressSpace
 from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups, log_script
 from rafterd.shard.draining import ShardDrain
-from rafterd.shard.eviction import Evictor
 from rafterd.shard.expiration import ShardExpiration
 from rafterd.shard.former_peers import FormerPeers
 from rafterd.shard.group_keeping import GroupKeeper
 from rafterd.shard.group_metrics import GroupMetrics
 from rafterd.shard.growth import client_delay_seconds
 from rafterd.shard.map import ShardMap
-from rafterd.shard.memory import ShardMemory
-from rafterd.shard.process_metrics import publish_peers
+from rafterd.shard.memory.address_space import AddressSpace
+from rafterd.shard.memory.eviction import Evictor
+from rafterd.shard.memory.limit import ShardMemory
+from rafterd.shard.memory.process_metrics import publish_peers
 from rafterd.shard.repairs import Repairs, repair_advice
 from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.spare_map import SpareMap

@@ -28,8 +28,8 @@ from rafterd.serving.connections.shard_queries import ShardAnswer, ShardQuery
 from rafterd.serving.connections.stand_ins import StoodIn
 from rafterd.serving.status.node_status import RelayedReport, StatusRequest
 from rafterd.serving.status.status_report import StatusReport
-from rafterd.shard.address_space import SpareSpace
-from rafterd.shard.memory import MemoryExcess, MemoryFree, MemoryFull
+from rafterd.shard.memory.address_space import SpareSpace
+from rafterd.shard.memory.limit import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
 from rafterd.split_policy.write_pace import PaceWrites
 from tests.daemon.engine_bench import run

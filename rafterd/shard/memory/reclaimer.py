@@ -7,11 +7,11 @@ from functools import partial
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
-from rafterd.shard.cycle_collector import CycleCollector
-from rafterd.shard.defragmenter import Defragmenter
-from rafterd.shard.free_pools import FreePools
-from rafterd.shard.interpreter import malloc_trim
-from rafterd.shard.process_metrics import ProcessMetrics
+from rafterd.shard.memory.cycle_collector import CycleCollector
+from rafterd.shard.memory.defragmenter import Defragmenter
+from rafterd.shard.memory.free_pools import FreePools
+from rafterd.shard.memory.interpreter import malloc_trim
+from rafterd.shard.memory.process_metrics import ProcessMetrics
 
 
 class Reclaimer:

@@ -24,7 +24,7 @@ from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.interpreter import MAPPED_BYTES_MIN, malloc_trim
+from rafterd.shard.memory.interpreter import MAPPED_BYTES_MIN, malloc_trim
 
 COPIES: Final = 2.25
 """What a replica allocates for each byte of a write: the entry, the value and buffers."""

@@ -10,7 +10,7 @@ import pytest
 from rafter_transport import Channel
 from rafterd.counters import Counter, PeerCounter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.process_metrics import ProcessMetrics, publish_peers
+from rafterd.shard.memory.process_metrics import ProcessMetrics, publish_peers
 from tests.transport.support import Peer, addresses, make_hello, run
 
 

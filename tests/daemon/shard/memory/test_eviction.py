@@ -1,6 +1,6 @@
 """Eviction debt. tests/cluster/test_eviction.py tests the evictor itself."""
 
-from rafterd.shard.eviction import Debt
+from rafterd.shard.memory.eviction import Debt
 
 
 def test_the_demands_of_several_nodes_do_not_add_up() -> None:

@@ -2,7 +2,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from rafterd.shard.defragmenter import Defragmenter
+from rafterd.shard.memory.defragmenter import Defragmenter
 
 
 class Shard:

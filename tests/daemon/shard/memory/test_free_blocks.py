@@ -8,7 +8,7 @@ import pytest
 
 _PROGRAM = """
 import itertools, mmap
-from rafterd.shard.interpreter import HeapTrimmer, prepare_process
+from rafterd.shard.memory.interpreter import HeapTrimmer, prepare_process
 
 def resident_bytes():
     with open("/proc/self/statm") as file:

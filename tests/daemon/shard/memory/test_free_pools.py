@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from rafterd.shard import free_pools
+from rafterd.shard.memory import free_pools
 
 PROGRAM = """
 import ctypes, mmap, runpy, sys

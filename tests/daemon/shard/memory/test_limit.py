@@ -13,8 +13,8 @@ from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.counters import CounterId
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.eviction import Evictor
-from rafterd.shard.memory import FULL_SECONDS, ShardMemory
+from rafterd.shard.memory.eviction import Evictor
+from rafterd.shard.memory.limit import FULL_SECONDS, ShardMemory
 from tests.daemon.admin_kit import receive
 
 MIB = 1 << 20

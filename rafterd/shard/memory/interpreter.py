@@ -11,7 +11,7 @@ from typing import Final
 
 from rafter_kv.data.state import giving_way
 from rafterd.multiraft.snapshot.taker import rest_beside_loop
-from rafterd.shard.free_blocks import releasing
+from rafterd.shard.memory.free_blocks import releasing
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
 """Keeps garbage collections short, and leaves the oldest generation to `CycleCollector`.

@@ -35,7 +35,7 @@ from rafterd.multiraft.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.eviction import Evictor
+from rafterd.shard.memory.eviction import Evictor
 
 FULL_SECONDS: Final = 3.0
 """How long a node's report that it is full remains in effect."""

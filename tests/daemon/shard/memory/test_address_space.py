@@ -11,7 +11,7 @@ from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.results import OK
 from rafterd.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.address_space import VALID_SECONDS, AddressSpace, Spare
+from rafterd.shard.memory.address_space import VALID_SECONDS, AddressSpace, Spare
 from tests.daemon.admin_kit import receive
 from tests.daemon.script_bench import COORDINATOR, Command, ScriptBench
 

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 PROGRAM = """
-from rafterd.shard.interpreter import prepare_process
+from rafterd.shard.memory.interpreter import prepare_process
 
 def resident_mib():
     return int(open("/proc/self/statm").read().split()[1]) >> 8
@@ -20,7 +20,7 @@ print(before - resident_mib())
 
 SMALL_BLOCKS = """
 import ctypes
-from rafterd.shard.interpreter import prepare_process
+from rafterd.shard.memory.interpreter import prepare_process
 
 class Information(ctypes.Structure):
     _fields_ = [("figures", ctypes.c_int * 10)]
@@ -36,7 +36,7 @@ print(libc.mallinfo().figures[2])  # smblks
 MANY_TURNS = """
 import gc
 from rafter_core.slices import look_through_new_objects
-from rafterd.shard.interpreter import set_objects_aside
+from rafterd.shard.memory.interpreter import set_objects_aside
 
 set_objects_aside()
 before = gc.get_stats()[2]["collections"]

@@ -10,7 +10,7 @@ from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
 from rafterd.counters import Counter, PeerCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.resident_memory import PageSharing
-from rafterd.shard.interpreter import HeapTrimmer
+from rafterd.shard.memory.interpreter import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
