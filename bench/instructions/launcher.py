@@ -3,6 +3,7 @@
 BUILD is a checkout with build/compiled, or a directory made by `pip install --target`.
 """
 
+import importlib
 import os
 import runpy
 import sys
@@ -24,8 +25,9 @@ def run() -> None:
 
     if not is_compiled():
         sys.exit(f"{build} is not compiled, or has changed since")
-    from rafterd.shard.memory import defragmenter
-
+    is_nested = (build / "rafterd/shard/memory/defragmenter.py").exists()  # not in older builds
+    package = "rafterd.shard.memory" if is_nested else "rafterd.shard"
+    defragmenter = importlib.import_module(f"{package}.defragmenter")
     # The resident memory includes callgrind's, which a shard would take for waste.
     vars(defragmenter)["WASTE_BYTES_MIN"] = sys.maxsize
     os.register_at_fork(after_in_child=_stop_ticker)
