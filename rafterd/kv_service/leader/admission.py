@@ -52,7 +52,6 @@ from rafterd.kv_service.leader.kv_queue import KvQueue
 from rafterd.kv_service.leader.level_gate import LevelGate
 from rafterd.kv_service.leader.lock_reports import LockReports
 from rafterd.kv_service.leader.memory_claims import MemoryClaims
-from rafterd.kv_service.leader.reported_wait import ReportedWait
 from rafterd.kv_service.leader.script_hooks import ScriptHooks
 from rafterd.kv_service.leader.write_checks import WriteChecks
 from rafterd.multiraft.counters import GroupCounter
@@ -66,6 +65,27 @@ LINGER_SECONDS: Final = 0.002
 client's next command."""
 _URGENT: Final = frozenset((AWAITED, KILL, LEASE, RENEW))
 """The requests that wait neither for the feature level nor for the check of a long write."""
+_REPORT_VALID_MS: Final = 120
+"""Less than a search runs before it asks, so that it meets no report about an earlier batch."""
+
+
+class ReportedWait:
+    """For how long a router has reported, with AWAITED, that connections wait for a script."""
+
+    def __init__(self) -> None:
+        self._batch: object = None
+        self._since_ms = self._until_ms = 0
+
+    def note(self, report: Request, now_ms: int) -> None:
+        """Take a report."""
+        batch: object = (report.origin, report.ticket)
+        if batch != self._batch:
+            self._batch, self._since_ms = batch, now_ms
+        self._until_ms = now_ms + _REPORT_VALID_MS
+
+    def waits_ms(self, now_ms: int) -> list[int]:
+        """Return the wait, or nothing if there is no recent report."""
+        return [now_ms - self._since_ms] if now_ms < self._until_ms else []
 
 
 class Admission:

@@ -1,18 +1,44 @@
-"""What may share a log entry, and the trailer that tells the replicas how to apply it."""
+"""Decides which batches may share a log entry, and writes the entry's trailer for the replicas."""
+
+from collections.abc import Sequence
 
 from rafter_core.features import ENTRY_RULES_LEVEL
 from rafter_core.sessions.batch import with_trailer
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import Unit
+from rafter_kv.data.machine.steps import Unit, keys_of
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.results import CHANGED
 from rafter_transport.payload import pack_item
-from rafterd.kv_service.leader.entry_keys import EntryKeys
 from rafterd.kv_service.leader.expiry_pace import ExpiryPace
 from rafterd.kv_service.leader.feed_pauses import FeedPauses
 from rafterd.kv_service.leader.lock_admission import LockedKeys, refuse
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.routing.requests import Request
+
+
+class EntryKeys:
+    """Decides whether a transaction with watched keys can follow others in their entry.
+
+    Keys are looked for when the first such transaction asks, and once for each batch.
+    """
+
+    __slots__ = ("_counted", "_has_all", "_keys")
+
+    def __init__(self) -> None:
+        self._keys: set[bytes] = set()
+        self._counted = 0
+        self._has_all = False
+
+    def touch(self, writes: list[Request], watched: Sequence[bytes]) -> bool:
+        """Return whether `writes`, all batches of the entry so far, may change one of some keys."""
+        while self._counted < len(writes) and not self._has_all:
+            keys = keys_of(writes[self._counted].batch.commands)
+            self._counted += 1
+            if keys is None:
+                self._has_all = True
+            else:
+                self._keys.update(keys)
+        return self._has_all or not self._keys.isdisjoint(watched)
 
 
 class EntryRules:

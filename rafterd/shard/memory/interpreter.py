@@ -1,7 +1,13 @@
-"""Settings of the interpreter and its allocator that keep the pauses of a shard short."""
+"""Tunes the interpreter and its allocator, so that the pauses of a shard stay short.
+
+`HeapTrimmer` returns the free part of glibc's heap to the system. `malloc_trim` cannot be
+interrupted, and takes up to 0.4 ms for each MiB that is still resident. So after a large deletion,
+the trimmer first releases the large free blocks incrementally.
+"""
 
 import ctypes
 import gc
+import mmap
 import os
 import resource
 import sys
@@ -11,7 +17,6 @@ from typing import Final
 
 from rafter_kv.data.state import giving_way
 from rafterd.multiraft.snapshot.taker import rest_beside_loop
-from rafterd.shard.memory.free_blocks import releasing
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
 """Keeps garbage collections short, and leaves the oldest generation to `CycleCollector`.
@@ -43,6 +48,9 @@ INTERVAL_SECONDS_MAX: Final = 30.0
 _TURN_SECONDS: Final = 0.005
 _TIME_SHARE: Final = 100
 """Regular trims take at most 1/N of the time."""
+_BLOCK_SIZES: Final = (8 << 20, 256 << 10)
+_LIMITS: Final = (resource.RLIMIT_AS, resource.RLIMIT_DATA)
+_LIBC: Final = ctypes.CDLL(None)
 
 
 def prepare_process() -> None:
@@ -81,9 +89,6 @@ def malloc_trim() -> None:
     trim = getattr(_LIBC, "malloc_trim", None)
     if trim is not None:
         trim(ctypes.c_size_t(0))
-
-
-_LIBC: Final = ctypes.CDLL(None)
 
 
 class HeapTrimmer:
@@ -130,7 +135,7 @@ class HeapTrimmer:
 
     def _trimming(self, before: int, added: int) -> Iterator[bool]:
         began, spent_seconds = self._now_seconds(), 0.0
-        for _ in releasing() if before >= 2 * BURST_BYTES else ():
+        for _ in _releasing_free_blocks() if before >= 2 * BURST_BYTES else ():
             if (turn_seconds := self._now_seconds() - began) >= _TURN_SECONDS:
                 yield True
                 began, spent_seconds = self._now_seconds(), spent_seconds + turn_seconds
@@ -145,3 +150,32 @@ class HeapTrimmer:
         else:
             longer_seconds = self._interval_seconds + INTERVAL_SECONDS / 2
             self._interval_seconds = min(longer_seconds, INTERVAL_SECONDS_MAX)
+
+
+def _releasing_free_blocks() -> Iterator[None]:
+    """Allocate each free block and discard its pages, one in each step. Then free them all.
+
+    Other allocations extend the heap meanwhile, so this does nothing if its size is limited.
+    """
+    is_limited = any(resource.getrlimit(each)[0] != resource.RLIM_INFINITY for each in _LIMITS)
+    if is_limited or not hasattr(_LIBC, "malloc_trim"):
+        return
+    _LIBC.malloc.restype = _LIBC.sbrk.restype = ctypes.c_void_p
+    heap_end, held = _LIBC.sbrk(ctypes.c_ssize_t(0)), []
+    try:
+        for size_bytes in _BLOCK_SIZES:
+            while address := _LIBC.malloc(ctypes.c_size_t(size_bytes)):
+                held.append(address)
+                _discard(address, size_bytes)
+                if address + size_bytes > heap_end:
+                    break
+                yield
+    finally:
+        for address in held:
+            _LIBC.free(ctypes.c_void_p(address))
+
+
+def _discard(address: int, size_bytes: int) -> None:
+    """Discard the pages that lie wholly within a block."""
+    first_page = ctypes.c_void_p(address + -address % mmap.PAGESIZE)
+    _LIBC.madvise(first_page, ctypes.c_size_t(size_bytes - mmap.PAGESIZE), mmap.MADV_DONTNEED)

@@ -1,6 +1,6 @@
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.steps import TOGETHER
-from rafterd.kv_service.leader.entry_keys import EntryKeys
+from rafterd.kv_service.leader.entry_rules import EntryKeys
 from rafterd.multiraft.routing.requests import Request
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafterd.shard.memory.cycle_collector import GROWTH_BYTES, CycleCollector
+from rafterd.shard.memory.reclaimer import GROWTH_BYTES, CycleCollector
 from tests.support.garbage import collected
 
 
