@@ -485,7 +485,6 @@ class ShardServices:
         if not is_up and shard == 0 and node != self._config.node.id:
             # The clients of a crashed master ask at once, and some retry a stale answer forever.
             self._sentinel.poll()
-        self.front.waits.poll(self._loop.time())
 
     def tell(self, event: GroupEvent) -> None:
         """Forget a group that is out of service. Its other replicas still serve it."""
@@ -570,7 +569,7 @@ class ShardServices:
         """Route by the committed slot table, and take part in the committed migration."""
         sharding = self._map.sharding
         if sharding.version:
-            self.host.rerouter.learn(sharding.slot_table(self._config.cluster.groups))
+            self.host.router.learn(sharding.slot_table(self._config.cluster.groups))
             migration = sharding.migration
             self._migrations.poll(None if migration is None else migration.unpack())
 

@@ -148,7 +148,7 @@ class Driver:
                 self._note(error)
                 self._sleep(failures)
             else:
-                self._host.rerouter.learn(self._migration.after)
+                self._host.router.learn(self._migration.after)
                 self.report = self.report._replace(percent=100, is_committed=True, error="")
                 return
         raise _Abort(f"{ATTEMPTS_MAX} attempts have failed, the last with: {self.report.error}")

@@ -33,7 +33,7 @@ class MigrationService:
             self.close()
         if migration is None:
             return
-        self._host.rerouter.learn(migration.before)
+        self._host.router.learn(migration.before)
         service = self._host.services.get(migration.source)
         if self._driver is None and service is not None and service.is_settled:
             self._driver = Driver(self._host, migration)

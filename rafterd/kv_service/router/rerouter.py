@@ -157,10 +157,6 @@ class Rerouter:
         self._backlogs: dict[CommandSource, _Backlog] = {}
         self._is_busy = False
 
-    def learn(self, table: SlotTable) -> None:
-        """Use a committed table from the next round on, unless a newer one is known."""
-        self._router.learn(table)
-
     def submit(
         self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
     ) -> None:
