@@ -75,7 +75,7 @@ class KvHost(GroupHost):
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
-        self._backlogs = FeedBacklogs(self.services, self._shared.shards)
+        self._blocked_feeds = BlockedFeeds(self.services, self._shared.shards)
         self.key_waits = ClientKeyWaits(
             node=self._config.node.id,
             shard=self._shard,
@@ -149,7 +149,7 @@ class KvHost(GroupHost):
         self.key_waits.link_changed(node, shard, is_up)
 
     def _deliver_feeds(self, group: int) -> None:
-        self._backlogs.watch(group)
+        self._blocked_feeds.watch(group)
         self._feeds.poll(group)
 
     def measure_feeds(self, configured_bytes: int) -> None:
@@ -174,10 +174,10 @@ class KvHost(GroupHost):
         limits = [each for each in limits if each[1]]
         scarcest = max(limits, key=lambda each: each[0] / each[1], default=(0, 0))
         self._trimming.follow_memory(*scarcest)
-        self._backlogs.poll(min([limit for _, limit in limits], default=0), self._loop.time())
+        self._blocked_feeds.poll(min([limit for _, limit in limits], default=0), self._loop.time())
 
 
-class FeedBacklogs:
+class BlockedFeeds:
     """Stops the outboxes of a shard's blocked feeds before they take the memory of keys.
 
     Undelivered changes cannot be trimmed, so the leader refuses new ones instead. An outbox that

@@ -85,13 +85,13 @@ class Arrivals:
         if length == _SPREAD_LENGTH and self._has_sisters:
             answer = self._spread(peer, item)
         must_wait = hub.must_wait(kind, channel)
-        if is_overtaken or (must_wait and hub.backlog.is_full):
+        if is_overtaken or (must_wait and hub.queue.is_full):
             self._publications.dropped_total += 1
             count = 0
         elif must_wait:
             answer = answer or partial(self._answer, peer, number)
             work = self._delivering((kind, channel, text), answer)
-            hub.backlog.add(work, len(channel) + len(text))
+            hub.queue.add(work, len(channel) + len(text))
             return
         else:
             count = hub.subscriptions.deliver(kind, channel, text)

@@ -73,7 +73,7 @@ class MessageExchange(MessageHub):
 
     @property
     def dropped_total(self) -> int:
-        """The number of messages dropped because a link or the backlog was full."""
+        """The number of messages dropped because a link or the message queue was full."""
         return self._publications.dropped_total
 
     def is_delivering(self) -> bool:

@@ -26,7 +26,7 @@ from rafterd.serving.front import ClientFront
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-CLIENT_BACKLOG = 1024
+ACCEPT_QUEUE_LENGTH = 1024
 CLIENT_HANDSHAKE_SECONDS = 10.0
 KEEPALIVE_PROBES = 3
 
@@ -85,28 +85,28 @@ class ClientListeners:
         if boot.shard == 0 and client.sentinel_port:
             await self._listen(lambda: self._secure(self._connect_sentinel()), client.sentinel_port)
         if boot.shard == 0 and client.unixsocket:
-            backlog = self._accept_queue(functools.partial(self._accept, False))
+            queue = self._accept_queue(functools.partial(self._accept, False))
             server = await self._loop.create_unix_server(
-                backlog, client.unixsocket, backlog=CLIENT_BACKLOG
+                queue, client.unixsocket, backlog=ACCEPT_QUEUE_LENGTH
             )
-            self._servers.append((server, backlog))
-            backlog.watch(server)
+            self._servers.append((server, queue))
+            queue.watch(server)
             self._socket_path = Path(client.unixsocket)
             self._socket_path.chmod(int(client.unixsocketperm, 8))
 
     async def _listen(self, connect: Connect, port: int, *, is_shared: bool = False) -> None:
-        client, backlog = self._boot.config.client, self._accept_queue(connect)
+        client, queue = self._boot.config.client, self._accept_queue(connect)
         server = await self._loop.create_server(
-            backlog,
+            queue,
             client.host,
             port,
             reuse_address=True,
             reuse_port=is_shared,
-            backlog=CLIENT_BACKLOG,
+            backlog=ACCEPT_QUEUE_LENGTH,
             start_serving=False,
         )
-        self._servers.append((server, backlog))
-        backlog.watch(server)
+        self._servers.append((server, queue))
+        queue.watch(server)
         if client.keepalive_seconds:
             for listener in server.sockets:
                 _keep_alive(listener, client.keepalive_seconds)
@@ -124,8 +124,8 @@ class ClientListeners:
 
     def close(self) -> None:
         """Stop accepting connections; open connections stay. Calling it again does nothing."""
-        for server, backlog in self._servers:
-            backlog.close()
+        for server, queue in self._servers:
+            queue.close()
             server.close()
         if self._socket_path is not None:
             with contextlib.suppress(OSError):

@@ -1,7 +1,7 @@
 """Measures how busy a shard's event loop is, and judges whether the shard is saturated.
 
 CPU time alone cannot tell: under a quota, or beside other processes, a loop that never rests may
-get a tenth of a core. Nor can the queues, since a backlog may stand in the sockets.
+get a tenth of a core. Nor can the queues, since requests may wait in the sockets.
 """
 
 import asyncio

@@ -219,7 +219,7 @@ class RespConnection(ClientConnection):
             self._wait.note_close(self, self._gets_replies())
         self._blocking.abandon(self)
         is_by_client = state.client is Client.FINISHED or error is not None
-        has_commands = self._dispatcher.has_waiting or (state.is_open and flow.has_backlog)
+        has_commands = self._dispatcher.has_waiting or (state.is_open and flow.has_pending_input)
         flow.detach()
         if is_by_client and has_commands and not state.is_stranger:
             state.process(Event.CLIENT_LOST)
@@ -240,11 +240,11 @@ class RespConnection(ClientConnection):
     def data_received(self, data: bytes) -> None:
         """Execute the commands that `data` completes."""
         self._wait.note_input(_NOT_YET)
-        if self.is_loading and not (self._replies.slots or self._flow.has_backlog):
+        if self.is_loading and not (self._replies.slots or self._flow.has_pending_input):
             note_pipeline(self, PipelineEvent.ENDED)
         self._reader.receive(self, data)
         self._wait.note_input(self._turns.now_seconds)  # dispatching has just read the clock
-        if self._flow.has_backlog or self._parser.is_mid_request:  # or perhaps not
+        if self._flow.has_pending_input or self._parser.is_mid_request:  # or perhaps not
             self._wait.note_progress()
 
     def eof_received(self) -> bool:
@@ -256,7 +256,7 @@ class RespConnection(ClientConnection):
             # Do not wait for `connection_lost`: elements popped until then would be lost.
             self._blocking.abandon(self)
             return False
-        if self._flow.has_backlog and state.is_open:
+        if self._flow.has_pending_input and state.is_open:
             self._reader.note_close(self)
             return True
         state.process(Event.DRAIN)

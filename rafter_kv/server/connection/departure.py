@@ -67,7 +67,7 @@ class Departure:
         state, flow = connection.state, self._flow
         if flow.transport is None or flow.transport.is_closing() or flow.is_blocked:
             return False
-        if not state.is_open or state.client is not Client.SENDING or flow.has_backlog:
+        if not state.is_open or state.client is not Client.SENDING or flow.has_pending_input:
             return False
         if connection.queued is not None or connection.watched or connection.silent_count:
             return False

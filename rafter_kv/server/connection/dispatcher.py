@@ -372,7 +372,7 @@ class CommandDispatcher:
         result = run_handler(connection, route.spec, command, slot, position)
         if result is PENDING:
             if route.spec.name in MESSAGES:
-                _wait_for_backlog(connection)
+                _wait_for_message_queue(connection)
             return 0
         slot.protocol = connection.protocol
         slot.replies[position] = result
@@ -406,12 +406,12 @@ def _scatter(
     return scatter(groups, spec, command, slot, position)
 
 
-def _wait_for_backlog(connection: ClientConnection) -> None:
+def _wait_for_message_queue(connection: ClientConnection) -> None:
     """Hold a publisher whose message waits, so that its pipeline does not delay all others."""
     hub = connection.front_end.messages
-    if hub.backlog.works:
+    if hub.queue.works:
         hold = connection.hold(WaitReason.MESSAGES)
-        hub.after_backlog(partial(connection.call_later, 0.0, hold.end))
+        hub.after_queued(partial(connection.call_later, 0.0, hold.end))
 
 
 def _end_http(connection: ClientConnection, slot: ReplySlot) -> None:

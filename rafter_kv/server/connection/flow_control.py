@@ -53,7 +53,7 @@ class FlowControl:
         """Whether further input has to wait for the client budget."""
 
     @property
-    def has_backlog(self) -> bool:
+    def has_pending_input(self) -> bool:
         """Whether new input must wait for earlier input."""
         return self._state.is_held or len(self.unparsed) > 0
 
@@ -139,7 +139,9 @@ class FlowControl:
         """Resume reading if the unanswered requests are below the limits divided by `part`."""
         if not self.is_paused or self._state.login is Login.DELAYED:
             return
-        if self.may_buffer or not (self.has_backlog or self.lacks_memory or self._is_full(part)):
+        if self.may_buffer or not (
+            self.has_pending_input or self.lacks_memory or self._is_full(part)
+        ):
             self.resume()
 
     def resume(self) -> None:

@@ -115,8 +115,8 @@ class MemoryMeter:
         return result
 
     def _must_send(self) -> bool:
-        """Return whether its backlog cannot shrink unless the client sends more."""
+        """Return whether its buffers cannot shrink unless the client sends more."""
         return self._flow.is_buffering or not (self._flow.is_blocked or self._has_work())
 
     def _has_work(self) -> bool:
-        return len(self._replies.slots) > 0 or self._flow.has_backlog
+        return len(self._replies.slots) > 0 or self._flow.has_pending_input

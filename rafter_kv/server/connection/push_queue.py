@@ -42,7 +42,7 @@ class PushQueue:
         self._counted = 0  # the first items, which `memory` knows
         self._items: deque[bytes | ReplySlot] = deque()
         self._barriers: deque[ReplySlot] = deque()  # the slots among the items
-        self._slow_seconds = 0.0  # when the backlog exceeded the soft limit, or 0
+        self._slow_seconds = 0.0  # when the queue exceeded the soft limit, or 0
         self._offset = 0  # how much of the first push is sent
         self.added_bytes = self.waiting_bytes = 0
         self.is_watched = False

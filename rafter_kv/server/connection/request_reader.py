@@ -84,7 +84,7 @@ class RequestReader:
         state, flow, parser, clients = connection.state, self._flow, self._parser, self._clients
         if state.stage is not Stage.OPEN:
             return
-        if len(data) > INPUT_CHUNK_BYTES or flow.has_backlog:
+        if len(data) > INPUT_CHUNK_BYTES or flow.has_pending_input:
             self._keep_input(connection, data)
             return
         is_resumed = parser.is_mid_request
@@ -151,7 +151,7 @@ class RequestReader:
         """Resume reading, or close if the client has closed its half and nothing is left."""
         if self._flow.lacks_memory:
             self._meter.regulate(connection)  # it may have nothing left to do
-        if connection.state.client is Client.SENDING or self._flow.has_backlog:
+        if connection.state.client is Client.SENDING or self._flow.has_pending_input:
             self._flow.resume_if_free(part=1)
         else:
             connection.close_after_replies()
@@ -214,7 +214,7 @@ class RequestReader:
     def _keep_input(self, connection: ClientConnection, data: bytes) -> None:
         """Parse a long read in chunks, since it may hold thousands of commands."""
         flow = self._flow
-        is_begun = flow.has_backlog
+        is_begun = flow.has_pending_input
         flow.unparsed += data
         self._meter.note_change(connection, len(data))
         if not flow.may_buffer and (

@@ -1,16 +1,17 @@
 """The memory that the clients of a node hold, and who waits or is closed when it is short.
 
-A connection's *backlog* is its input, its queued transaction, and the replies and messages that it
-has not read. Backlogs share a budget, which is enforced before work is done, never by an error:
+A connection's *buffers* hold its input, its queued transaction, and the replies and messages that
+it has not read. The manual and the metrics call them its backlog. All buffers share a budget, which
+is enforced before work is done, never by an error:
 
 - A connection may always grow to `WINDOW_BYTES`. Beyond that it waits until the budget has room.
 - A few connections at a time get an *overdraft*, so that a request or reply of any size gets
-  through. Each class of sizes has its own, so nobody waits behind much larger backlogs.
-- Of the clients that keep a backlog without working it off, the largest are closed.
+  through. Each class of sizes has its own, so nobody waits behind much larger buffers.
+- Of the clients that keep buffers without emptying them, the largest are closed.
 
 Subscriptions, watched keys and prefixes are *standing state*, which is checked when it is created.
 
-A connection is measured after some traffic, and on each poll while it changes or has a backlog.
+A connection is measured after some traffic, and on each poll while it changes or has buffers.
 """
 
 from __future__ import annotations
@@ -29,24 +30,24 @@ OVER_QUOTA: Final = (
 )
 UNLIMITED: Final = 1 << 62
 WINDOW_BYTES: Final = 1 << 20
-"""The backlog that a connection may have whatever others do."""
+"""What a connection may buffer whatever others do."""
 SMALL_BYTES: Final = 64 << 10
-"""A connection with a smaller backlog is never closed."""
+"""A connection that buffers less is never closed."""
 STANDING_BYTES_MIN: Final = 256 << 10
 """The standing state that a connection may have whatever others do."""
 STALL_SECONDS: Final = 2.0
 """A client is stalled if it neither sends nor reads `SMALL_BYTES` in this time. Time that it waits
 for the server does not count."""
 PATIENCE_SECONDS: Final = 5.0
-"""Once a client has waited so long, the others must move a quarter of their backlogs instead."""
+"""Once a client has waited so long, the others must move a quarter of their buffers instead."""
 _FAST_BYTES: Final = 8 << 20
-"""To move this much is enough for any backlog."""
+"""To move this much is enough for buffers of any size."""
 _FLOOD_SECONDS: Final = 0.2
 """The time for a subscriber, which cannot be paused, when the node holds twice its budget."""
 _MESSAGE_BYTES: Final = 128
 
 SizeClass: TypeAlias = tuple[int, bool]
-"""The largest backlog of a class, and whether its overdrafts begin with input."""
+"""The most that a class buffers, and whether its overdrafts begin with input."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -62,7 +63,7 @@ class MemoryHolder(Subscriber):
         super().__init__(answers_for_shard)
         self.state = ConnectionState()
         self.counted_bytes = 0
-        """Its backlog without `message_bytes`, which it may share with others."""
+        """Its buffers without `message_bytes`, which it may share with others."""
         self.message_bytes = self.standing_bytes = 0
         self.expected_bytes = 0
         """The replies to deferred reads that were sent again, until they are in a slot."""
@@ -79,7 +80,7 @@ class MemoryHolder(Subscriber):
 
     @property
     def waits_for_server(self) -> bool:
-        """Whether the client could not shrink its backlog, even if it wanted to."""
+        """Whether the client could not shrink its buffers, even if it wanted to."""
         raise NotImplementedError
 
     @property
@@ -92,7 +93,7 @@ class MemoryHolder(Subscriber):
         raise NotImplementedError
 
     def regulate(self) -> None:
-        """Pause or resume, since its backlog or the room for it may have changed."""
+        """Pause or resume, since its buffers or the room for them may have changed."""
         raise NotImplementedError
 
     def cut_off(self, reason: str) -> None:
@@ -105,11 +106,11 @@ class ClientMemory:
 
     def __init__(self) -> None:
         self.limit_bytes = self.standing_bytes_max = UNLIMITED
-        """For the backlogs and the standing state of the whole node."""
+        """For the buffers and the standing state of the whole node."""
         self.is_configured = False
         """Whether `maxmemory-clients` sets the limit. Otherwise one client alone may exceed it."""
-        self.backlog_bytes = self.standing_bytes = 0
-        self.other_backlog_bytes = self.other_standing_bytes = 0
+        self.buffered_bytes = self.standing_bytes = 0
+        self.other_buffered_bytes = self.other_standing_bytes = 0
         self.exchange: Callable[[], None] = lambda: None
         """Publishes the figures of this shard, and updates those of the others."""
         self.spare_bytes: Callable[[], int] = lambda: UNLIMITED
@@ -124,12 +125,12 @@ class ClientMemory:
 
     @property
     def free_bytes(self) -> int:
-        """What the backlogs of the node leave of the budget; negative if they exceed it."""
-        return self.limit_bytes - self.backlog_bytes - self.other_backlog_bytes
+        """What the buffers of the node leave of the budget; negative if they exceed it."""
+        return self.limit_bytes - self.buffered_bytes - self.other_buffered_bytes
 
     @property
     def free_share_bytes(self) -> int:
-        """An equal part of `free_bytes` for each connection whose backlog is large or changing."""
+        """An equal part of `free_bytes` for each connection whose buffers are large or changing."""
         return self.free_bytes // max(1, len(self._polled))
 
     # Measuring --------------------------------------------------------------------------------
@@ -143,9 +144,9 @@ class ClientMemory:
         """Count what a connection holds now, and have it `regulate` itself."""
         if connection.state.stage is Stage.CLOSED:
             return
-        before = _backlog_bytes(connection)
+        before = _buffered_bytes(connection)
         self._count(connection, connection.measure_memory())
-        size_bytes = _backlog_bytes(connection)
+        size_bytes = _buffered_bytes(connection)
         if size_bytes >= SMALL_BYTES or size_bytes != before:
             self._polled[connection] = None
         else:
@@ -171,7 +172,7 @@ class ClientMemory:
         self._end_overdraft(connection, is_repaid=False)
 
     def _count(self, connection: MemoryHolder, figures: tuple[int, int, int]) -> None:
-        self.backlog_bytes += figures[0] - connection.counted_bytes
+        self.buffered_bytes += figures[0] - connection.counted_bytes
         self.standing_bytes += figures[2] - connection.standing_bytes
         connection.counted_bytes, connection.message_bytes, connection.standing_bytes = figures
 
@@ -181,12 +182,12 @@ class ClientMemory:
         if before + readers:
             self._readers[id(message)] = before + readers
         if not (before and before + readers):
-            self.backlog_bytes += readers * (len(message) + _MESSAGE_BYTES)
+            self.buffered_bytes += readers * (len(message) + _MESSAGE_BYTES)
 
     # Admitting --------------------------------------------------------------------------------
 
     def admits(self, connection: MemoryHolder, reply_bytes: int) -> bool:
-        """Return whether a backlog may grow by replies of this size, or with 0 by more input.
+        """Return whether buffers may grow by replies of this size, or with 0 by more input.
 
         If not, keep asking, at least when told to `regulate`.
         """
@@ -247,7 +248,7 @@ class ClientMemory:
         self._waiting = {x: wait for x, wait in self._waiting.items() if wait[2] >= asked_seconds}
         is_overdue = any(now_seconds - x[1] >= PATIENCE_SECONDS for x in self._waiting.values())
         is_flooded = self.free_bytes < -self.limit_bytes
-        large = [each for each in self._polled if _backlog_bytes(each) >= SMALL_BYTES]
+        large = [each for each in self._polled if _buffered_bytes(each) >= SMALL_BYTES]
         stalled: list[MemoryHolder] = []
         for each in large:
             is_flooder = is_flooded and each.message_bytes > 0
@@ -256,7 +257,7 @@ class ClientMemory:
             if is_stalled and not each.is_protected:
                 stalled.append(each)
         if stalled:
-            self._evict(stalled, max(map(_backlog_bytes, large)))
+            self._evict(stalled, max(map(_buffered_bytes, large)))
         for each in overdrawn:
             is_stalled = each.stalled_seconds >= STALL_SECONDS
             if is_stalled or each.counted_bytes <= WINDOW_BYTES or self.free_bytes > 0:
@@ -264,9 +265,9 @@ class ClientMemory:
 
     def _evict(self, stalled: list[MemoryHolder], largest_bytes: int) -> None:
         """Close the largest until there is room, or the rest are small beside `largest_bytes`."""
-        left_bytes = sum(map(_backlog_bytes, stalled))
-        for each in sorted(stalled, key=_backlog_bytes, reverse=True):
-            size_bytes, room_bytes = _backlog_bytes(each), self.limit_bytes // 2
+        left_bytes = sum(map(_buffered_bytes, stalled))
+        for each in sorted(stalled, key=_buffered_bytes, reverse=True):
+            size_bytes, room_bytes = _buffered_bytes(each), self.limit_bytes // 2
             if not self._waiting:
                 room_bytes = 0 if self.is_configured else -size_bytes
             if self.free_bytes > room_bytes or 2 * left_bytes < largest_bytes:
@@ -277,14 +278,14 @@ class ClientMemory:
             self.forget(each)
 
 
-def _backlog_bytes(connection: MemoryHolder) -> int:
+def _buffered_bytes(connection: MemoryHolder) -> int:
     return connection.counted_bytes + connection.message_bytes
 
 
 def _note_progress(connection: MemoryHolder, seconds: float, enough_bytes: int) -> None:
     moved_bytes = connection.moved_bytes
     if moved_bytes - connection.progress_bytes >= min(
-        _backlog_bytes(connection) // 4, enough_bytes
+        _buffered_bytes(connection) // 4, enough_bytes
     ):
         connection.progress_bytes, connection.stalled_seconds = moved_bytes, 0.0
     elif not connection.waits_for_server:

@@ -99,18 +99,18 @@ class MessageHub:
     """Pub/Sub within a single shard, on its event loop.
 
     A subclass that reaches other shards overrides `name_added`, `name_removed` and the forwarding.
-    A message that takes long or finds the turn over goes to the backlog, as do all behind it.
+    A message that takes long or finds the turn over goes to the queue, as do all behind it.
 
     Where a method takes `slot` and `position` it returns the result of the command, or PENDING if
     it fills that position of the slot later.
     """
 
-    __slots__ = ("backlog", "slices", "subscriptions", "turns")
+    __slots__ = ("queue", "slices", "subscriptions", "turns")
 
     def __init__(self, slices: Slices) -> None:
         self.turns = Turns(slices)
         """The time that messages share with the commands of the shard's connections."""
-        self.backlog = Backlog(self.turns)
+        self.queue = MessageQueue(self.turns)
         self.slices = slices
         self.subscriptions = Subscriptions()
 
@@ -168,8 +168,8 @@ class MessageHub:
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
         """Publish a message from the server itself, without counting receivers."""
         if self.must_wait(kind, channel):
-            self.backlog.make_room()
-            self.backlog.add(self._telling(kind, channel, message), len(channel) + len(message))
+            self.queue.make_room()
+            self.queue.add(self._telling(kind, channel, message), len(channel) + len(message))
         else:
             self.subscriptions.deliver(kind, channel, message)
             self.forward_uncounted(kind, channel, message)
@@ -180,19 +180,19 @@ class MessageHub:
         """Publish a message, and reply with the number of receivers."""
         if self.must_wait(kind, channel):
             # The connection counts and limits its unanswered commands.
-            self.backlog.add(self._publishing(kind, channel, message, slot, position), 0)
+            self.queue.add(self._publishing(kind, channel, message, slot, position), 0)
             return PENDING
         count = self.subscriptions.deliver(kind, channel, message)
         return self.forward((kind, channel, message), count, slot, position)
 
-    def after_backlog(self, action: Callable[[], None]) -> None:
+    def after_queued(self, action: Callable[[], None]) -> None:
         """Call `action` after the messages that wait to be delivered."""
-        self.backlog.add(_calling(action), 0)
+        self.queue.add(_calling(action), 0)
 
     def must_wait(self, kind: int, channel: bytes) -> bool:
-        """Return whether a message goes to the backlog. Without subscribers it costs little."""
+        """Return whether a message goes to the queue. Without subscribers it costs little."""
         subscriptions = self.subscriptions
-        if self.backlog.works or subscriptions.is_long(kind, channel):
+        if self.queue.works or subscriptions.is_long(kind, channel):
             return True
         return not subscriptions.is_empty and self.turns.is_over()
 
@@ -290,7 +290,7 @@ def counted_names(names: list[bytes], counts: list[int]) -> Result:
     return reply
 
 
-class Backlog:
+class MessageQueue:
     """The messages of a shard that wait for a turn, or take several, in their order."""
 
     __slots__ = ("_is_running", "_is_scheduled", "_turns", "size_bytes", "works")

@@ -68,7 +68,7 @@ class FeedPauses:
         """Record that all transactions without locks are proposed."""
         self._pauses.pop(UNLOCKED, None)
 
-    def has_backlog(self, now_ms: int) -> bool:
+    def has_buffered_changes(self, now_ms: int) -> bool:
         """Return whether changes wait for a stream that is free. No evaluation may be pending."""
         databases = self._machine.databases
         if self._machine.is_mid_entry:

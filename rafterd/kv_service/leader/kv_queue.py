@@ -219,7 +219,7 @@ class KvQueue(GroupService):
     def advance(self) -> None:
         """Do as `GroupService.advance`, and propose the entries that expiration needs."""
         if not self.in_flight:
-            self.append_feed_backlog()
+            self.append_buffered_changes()
         if self._may_expire_more:
             self._may_expire_more = False
             self.expire_due_keys()
@@ -239,7 +239,7 @@ class KvQueue(GroupService):
 
     def _begin_entry(self, first: Request) -> bool:
         self.entries.entry_keys = None
-        # Refuse all overdue writes together. With one commit each, a backlog would never drain.
+        # Refuse all overdue writes together. With one commit each, the queue would never drain.
         elapsed_ms = self._clock.elapsed_ms()
         for request in self._queue:
             if 0 < request.start_by_ms < elapsed_ms and not request.timestamp_ms:
@@ -323,12 +323,12 @@ class KvQueue(GroupService):
             return 0  # the migration decides in which group a key expires
         return now_ms if self.scripts is None else self.scripts.expiry_ms(now_ms)
 
-    def append_feed_backlog(self) -> None:
+    def append_buffered_changes(self) -> None:
         """Propose an empty entry if changes wait for a stream that is no longer paused."""
         if not (self.machine.databases.feeds.feeds and self.is_settled) or self._has_evaluated():
             return
         may_propose = self._chunks is None and not self._scheduler.is_disk_full
-        if may_propose and self.entries.feed_pauses.has_backlog(self.machine.timestamp_ms):
+        if may_propose and self.entries.feed_pauses.has_buffered_changes(self.machine.timestamp_ms):
             self._propose_empty()
 
     # Reads --------------------------------------------------------------------------------------

@@ -240,7 +240,7 @@ class Workspaces(LocalWorkspaces):
         """Wait until no entry in flight can append to the locked keys, and stop later ones."""
         service = self._service
         if service.entries.feed_pauses.unpaused(workspace.number, workspace.keys):
-            service.append_feed_backlog()  # or a series of transactions would starve the feed
+            service.append_buffered_changes()  # or a series of transactions would starve the feed
             service.entries.feed_pauses.add(workspace.number, workspace.keys)
             index = service.replica.node.last_index
             while service.replica.node.applied < index:

@@ -7,12 +7,12 @@ They go to one group at a time. A command that now needs several groups goes to 
 so does a stretch of commands that alternates between groups, or a write that has too little time
 left to share a batch.
 
-This module owns the table and the *backlogs*: each connection's commands that are on no route.
+This module owns the table and the *held* commands: those of a connection that are on no route.
 
 - The table changes only between rounds, and only to a higher epoch.
-- While a connection has a backlog, its new commands join that.
-- A backlog continues only when no route is being drained and its connection has nothing in flight.
-- Each command of a backlog is submitted once, or answered with MOVED if its slot plans again.
+- While commands of a connection are held, its new commands join them.
+- They continue only when no route is being drained and their connection has nothing in flight.
+- Each held command is submitted once, or answered with MOVED if its slot plans again.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class _Submission:
         return len(self.commands) > transaction_length(self.commands[0])
 
 
-class _Backlog:
+class _HeldCommands:
     """One connection's submissions that are not on any route."""
 
     __slots__ = ("deadline_seconds", "in_flight", "source", "waiting")
@@ -109,19 +109,19 @@ class _Backlog:
 
 
 class _Relay(Replies):
-    """Passes the results of submissions on, and then lets their backlog continue."""
+    """Passes the results of submissions on, and then lets the held commands continue."""
 
-    __slots__ = ("_backlog", "_schedule", "_submissions")
+    __slots__ = ("_held", "_schedule", "_submissions")
 
     def __init__(
-        self, backlog: _Backlog, submissions: list[_Submission], schedule: Callable[[], None]
+        self, held: _HeldCommands, submissions: list[_Submission], schedule: Callable[[], None]
     ) -> None:
-        super().__init__(backlog.source, sum([len(each.commands) for each in submissions]))
+        super().__init__(held.source, sum([len(each.commands) for each in submissions]))
         self.protocol = submissions[0].slot.protocol
-        self._backlog = backlog
+        self._held = held
         self._submissions = submissions
         self._schedule = schedule
-        backlog.in_flight += 1
+        held.in_flight += 1
 
     def reads_values(self) -> bool:
         return any(each.slot.reads_values() for each in self._submissions)
@@ -137,7 +137,7 @@ class _Relay(Replies):
         positions = [at for each in self._submissions for at in each.positions]
         charge_each(slots, positions, self.times)
         deliver(slots, positions, self.replies)
-        self._backlog.in_flight -= 1
+        self._held.in_flight -= 1
         self._schedule()
 
 
@@ -154,7 +154,7 @@ class Rerouter:
         """Called with each new table, before any command is routed by it."""
         self.coordinator: TransactionRunner | None = None
         self._draining: set[int] = set()
-        self._backlogs: dict[CommandSource, _Backlog] = {}
+        self._held_by_source: dict[CommandSource, _HeldCommands] = {}
         self._is_busy = False
 
     def submit(
@@ -162,7 +162,7 @@ class Rerouter:
     ) -> None:
         """Like `Router.submit`; `group` must have been chosen by `table`."""
         if self._is_busy and self._must_wait(group, slot):
-            waiting = self._backlog_of(slot.connection).waiting
+            waiting = self._held_of(slot.connection).waiting
             _add(waiting, _Submission(self.table, group, is_write, slot, False), command, position)
         else:
             self._router.submit(group, command, is_write, slot, position)
@@ -174,30 +174,30 @@ class Rerouter:
         if self._is_busy and self._must_wait(group, slot):
             unit = _Submission(self.table, group, is_write, slot, True)
             unit.commands, unit.positions = commands, [*range(first, first + len(commands))]
-            self._backlog_of(slot.connection).waiting.append(unit)
+            self._held_of(slot.connection).waiting.append(unit)
         else:
             self._router.submit_together(group, commands, is_write, slot, first)
 
     def keep_deadline(self, group: int, source: CommandSource, deadline_seconds: float) -> None:
         """Like `Router.keep_deadline`, also for commands that wait here."""
-        backlog = self._backlogs.get(source)
-        if backlog is not None and backlog.waiting and backlog.deadline_seconds:
-            backlog.deadline_seconds = min(backlog.deadline_seconds, deadline_seconds)
+        held = self._held_by_source.get(source)
+        if held is not None and held.waiting and held.deadline_seconds:
+            held.deadline_seconds = min(held.deadline_seconds, deadline_seconds)
         else:
             self._router.keep_deadline(group, source, deadline_seconds)
 
     def report_waits(self, survey: WaitSurvey) -> None:
-        """Add the connections that have a backlog to a survey."""
-        for connection in self._backlogs:
+        """Add the connections that have held commands to a survey."""
+        for connection in self._held_by_source:
             survey.add(connection, WaitReason.SLOT_MIGRATION)
 
     def _must_wait(self, group: int, slot: Replies) -> bool:
-        return group in self._draining or slot.connection in self._backlogs
+        return group in self._draining or slot.connection in self._held_by_source
 
-    def _backlog_of(self, connection: CommandSource) -> _Backlog:
-        if connection not in self._backlogs:
-            self._backlogs[connection] = _Backlog(self._router.new_deadline())
-        return self._backlogs[connection]
+    def _held_of(self, connection: CommandSource) -> _HeldCommands:
+        if connection not in self._held_by_source:
+            self._held_by_source[connection] = _HeldCommands(self._router.new_deadline())
+        return self._held_by_source[connection]
 
     def advance(self) -> None:
         """Install a new table, and submit the unblocked commands. Call it before each round."""
@@ -214,23 +214,23 @@ class Rerouter:
         refused, router.refused = router.refused, []
         for outbound in sorted(refused, key=lambda each: -each.ticket):
             for each in reversed(_refused_in(outbound)):
-                backlog = self._backlog_of(each.slot.connection)
-                backlog.waiting.appendleft(each)
-                backlog.deadline_seconds = outbound.deadline_seconds
+                held = self._held_of(each.slot.connection)
+                held.waiting.appendleft(each)
+                held.deadline_seconds = outbound.deadline_seconds
         count, busy = 0, router.busy_connections()
-        for connection, backlog in [*self._backlogs.items()]:
+        for connection, held in [*self._held_by_source.items()]:
             if count >= COMMANDS_PER_ROUND:
                 router.scheduler.schedule()
                 break
-            if connection in busy:  # its backlog may take another route, and would overtake
+            if connection in busy:  # its held commands may take another route, and would overtake
                 router.is_draining = True
-            elif not backlog.in_flight:
-                backlog.source.waits_like_load = connection.only_waits
-                backlog.deadline_seconds = rerouted_deadline(connection, backlog.deadline_seconds)
-                count += self._continue(backlog)
-            if not (backlog.in_flight or backlog.waiting):
-                del self._backlogs[connection]
-        self._is_busy = bool(self._backlogs)
+            elif not held.in_flight:
+                held.source.waits_like_load = connection.only_waits
+                held.deadline_seconds = rerouted_deadline(connection, held.deadline_seconds)
+                count += self._continue(held)
+            if not (held.in_flight or held.waiting):
+                del self._held_by_source[connection]
+        self._is_busy = bool(self._held_by_source)
 
     def _install(self, table: SlotTable) -> None:
         if table.epoch <= self._router.epoch:
@@ -240,32 +240,32 @@ class Rerouter:
         for listener in self.listeners:
             listener(table)
 
-    def _continue(self, backlog: _Backlog) -> int:
-        """Submit the first commands of a backlog to one group or the coordinator; count them."""
+    def _continue(self, held: _HeldCommands) -> int:
+        """Submit the first held commands to one group or the coordinator; count them."""
         ready: list[_Submission] = []
-        waiting = backlog.waiting
-        deadline_seconds, backlog.deadline_seconds = backlog.deadline_seconds, 0.0
+        waiting = held.waiting
+        deadline_seconds, held.deadline_seconds = held.deadline_seconds, 0.0
         shared_seconds = self._router.new_deadline(SHARED_PART_MIN)
         has_waited = 0 < deadline_seconds <= shared_seconds
         if has_waited and waiting and waiting[0].is_write and not waiting[0].slot.replans():
-            return self._start_transaction(backlog, deadline_seconds)
+            return self._start_transaction(held, deadline_seconds)
         while waiting:
             head = waiting[0]
             if head.table is not self.table and head.slot.replans():
-                self._replan(backlog)
+                self._replan(held)
             elif self._route(head) and (not ready or head.group == ready[0].group):
                 ready.append(waiting.popleft())
             else:
                 break
         if waiting and (not ready or self._alternates(ready, waiting)):
             waiting.extendleft(reversed(ready))
-            return self._start_transaction(backlog, deadline_seconds)
+            return self._start_transaction(held, deadline_seconds)
         is_awaited = bool(waiting) or any(each.has_moved for each in ready)
         first_write = next((each for each in ready if each.is_write), None)
         for each in ready:
             slot, positions = each.slot, each.positions
             if is_awaited:
-                slot = _Relay(backlog, [each], self._router.scheduler.schedule)
+                slot = _Relay(held, [each], self._router.scheduler.schedule)
                 positions = [*range(len(positions))]
             if each.is_unit:
                 self._router.submit_together(
@@ -290,12 +290,12 @@ class Rerouter:
         is_plain = not later.is_unit and split_database(later.commands[0])[1][0] in ONLY_KEY
         return is_plain or not self._route(later)
 
-    def _replan(self, backlog: _Backlog) -> None:
+    def _replan(self, held: _HeldCommands) -> None:
         """Answer the first submission with MOVED. Its owner's resubmission keeps its position."""
-        head = backlog.waiting.popleft()
-        before, count = len(backlog.waiting), len(head.positions)
+        head = held.waiting.popleft()
+        before, count = len(held.waiting), len(head.positions)
         deliver([head.slot] * count, head.positions, [MOVED] * count)
-        backlog.waiting.rotate(len(backlog.waiting) - before)
+        held.waiting.rotate(len(held.waiting) - before)
 
     def _route(self, submission: _Submission) -> bool:
         """Choose the group of a submission by the current table; False if it needs several."""
@@ -311,8 +311,8 @@ class Rerouter:
             submission.table, submission.group = table, groups[0]
         return True
 
-    def _start_transaction(self, backlog: _Backlog, deadline_seconds: float) -> int:
-        waiting = backlog.waiting
+    def _start_transaction(self, held: _HeldCommands, deadline_seconds: float) -> int:
+        waiting = held.waiting
         taken = [waiting.popleft()]
         scripts = 0
         while waiting and len(taken) < _JOINED_COMMANDS_MAX:
@@ -320,8 +320,8 @@ class Rerouter:
             if scripts >= _JOINED_SCRIPTS_MAX or not self._may_join(taken[0], waiting[0]):
                 break
             taken.append(waiting.popleft())
-        relay = _Relay(backlog, taken, self._router.scheduler.schedule)
-        transaction, first = Transaction(backlog.source, []), taken[0]
+        relay = _Relay(held, taken, self._router.scheduler.schedule)
+        transaction, first = Transaction(held.source, []), taken[0]
         transaction.deadline_seconds = deadline_seconds
         transaction.is_atomic = first.has_header or first.is_unit
         for at, marked in enumerate([command for each in taken for command in each.commands]):

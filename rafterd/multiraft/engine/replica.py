@@ -131,7 +131,6 @@ class Replica:
     __slots__ = (
         "_applied_count",
         "_applied_term",
-        "_backlog",
         "_is_begun",
         "_is_incremental",
         "_leader_term",
@@ -142,6 +141,7 @@ class Replica:
         "_reads",
         "_route",
         "_settled",
+        "_unapplied",
         "admitted",
         "changes",
         "group",
@@ -221,7 +221,7 @@ class Replica:
         # Reads in flight that go before the next entry.
         self.slow_reads: deque[Work] = deque()
         # Committed entries that wait, and how many of the first list are applied.
-        self._backlog: deque[list[Entry]] = deque()
+        self._unapplied: deque[list[Entry]] = deque()
         self._applied_count = 0
         # Whether the machine has stopped within the next of them.
         self._is_begun = False
@@ -360,7 +360,7 @@ class Replica:
         committed = ready.committed
         if committed:
             if self.is_busy or self.defers(ready):
-                self._backlog.append(committed)
+                self._unapplied.append(committed)
                 self.is_busy = True
             else:
                 started_seconds = self.now_seconds()
@@ -369,7 +369,7 @@ class Replica:
                 if count == len(committed):
                     self._all_applied(committed)
                 else:
-                    self._backlog.append(committed)
+                    self._unapplied.append(committed)
                     self._applied_count = count
                     self.is_busy = True
         if ready.read_states:
@@ -502,16 +502,16 @@ class Replica:
         while True:
             if self.slow_reads and not self._is_begun:
                 yield from self.slow_reads.popleft()
-            elif self.is_condemned and self._backlog:
-                self._backlog.clear()
+            elif self.is_condemned and self._unapplied:
+                self._unapplied.clear()
                 self._applied_count = 0
                 self._is_begun = False
             elif self._applied_count or self._is_begun:
-                yield from self._apply_more(self._backlog[0])
+                yield from self._apply_more(self._unapplied[0])
             elif self._settled:
                 self._settled.popleft()()
-            elif self._backlog:
-                yield from self._apply_more(self._backlog[0])
+            elif self._unapplied:
+                yield from self._apply_more(self._unapplied[0])
             elif self._reads:
                 self._confirm_reads()
                 if not self.slow_reads:
@@ -540,7 +540,7 @@ class Replica:
             yield STEPS_PER_SLICE
         if self._applied_count == len(committed):
             self._applied_count = 0
-            self._backlog.popleft()
+            self._unapplied.popleft()
             self._all_applied(committed)
 
     def _timed(self, work: Work) -> Work:

@@ -13,7 +13,7 @@ from rafterd.multiraft.engine.replica import Replica
 _SAMPLES_MAX: Final = 128
 
 
-class _Backlog:
+class _ReplicaLag:
     """The entries that one replica has yet to apply."""
 
     def __init__(self, replica: Replica, now_seconds: float) -> None:
@@ -43,24 +43,24 @@ class ApplyLag:
         """Without zeros."""
         self.sustained_seconds = 0
         """The greatest lag that no single long command, snapshot or pause explains."""
-        self._backlogs: dict[Replica, _Backlog] = {}
+        self._lags: dict[Replica, _ReplicaLag] = {}
 
     def measure(self, active: Iterable[Replica], now_seconds: float) -> None:
         """Sample the replicas that are awake, and publish their lags. Call it once a second."""
-        before, self._backlogs = self._backlogs, {}
+        before, self._lags = self._lags, {}
         for replica in active:
             if replica.node.applied < replica.node.commit:
                 if replica in before:
-                    self._backlogs[replica] = before.pop(replica)
+                    self._lags[replica] = before.pop(replica)
                 else:
-                    self._backlogs[replica] = _Backlog(replica, now_seconds)
+                    self._lags[replica] = _ReplicaLag(replica, now_seconds)
         for replica in before:
             replica.words[GroupCounter.LAG_SECONDS] = 0
         self.by_group, self.sustained_seconds = {}, 0
-        for replica, backlog in self._backlogs.items():
-            backlog.measure(now_seconds)
-            replica.words[GroupCounter.LAG_SECONDS] = seconds = backlog.lag_seconds
+        for replica, lag in self._lags.items():
+            lag.measure(now_seconds)
+            replica.words[GroupCounter.LAG_SECONDS] = seconds = lag.lag_seconds
             if seconds:
                 self.by_group[replica.group] = seconds
-                sustained = seconds - backlog.standstill_seconds
+                sustained = seconds - lag.standstill_seconds
                 self.sustained_seconds = max(self.sustained_seconds, sustained)

@@ -2,7 +2,7 @@
 
 Clients may use what the data leaves below the memory limit, and a reserve beyond it. So they never
 cause an eviction or the refusal of a write. Tracked keys and other standing state have quotas of
-their own, and leave that reserve to the backlogs.
+their own, and leave that reserve to the buffers of connections.
 """
 
 from collections.abc import Mapping
@@ -22,7 +22,7 @@ STANDING_QUOTA_BYTES_MIN: Final = 64 << 20
 """The default quota holds at least 130,000 subscriptions."""
 CONFIGURED_BYTES_MIN: Final = 128 << 10
 _ALL: Final = (Counter.MEMORY_USED_BYTES, Counter.MEMORY_CLIENTS_BYTES)
-_NO_BACKLOG: Final = (
+_WITHOUT_BUFFERS: Final = (
     Counter.MEMORY_USED_BYTES,
     Counter.CLIENT_STANDING_BYTES,
     Counter.TRACKING_BYTES,
@@ -93,14 +93,14 @@ class ClientBudget:
 
     def _exchange(self) -> None:
         memory, tracked, counters = self._memory, self._tracked_keys, self._counters
-        own_bytes = memory.backlog_bytes + memory.standing_bytes + tracked.size_bytes
-        counters[Counter.MEMORY_CLIENTS_BYTES] = own_bytes + self._messages.backlog.size_bytes
-        counters[Counter.CLIENT_BACKLOG_BYTES] = memory.backlog_bytes
+        own_bytes = memory.buffered_bytes + memory.standing_bytes + tracked.size_bytes
+        counters[Counter.MEMORY_CLIENTS_BYTES] = own_bytes + self._messages.queue.size_bytes
+        counters[Counter.CLIENT_BACKLOG_BYTES] = memory.buffered_bytes
         counters[Counter.CLIENT_STANDING_BYTES] = memory.standing_bytes
         counters[Counter.TRACKING_BYTES] = tracked.size_bytes
         counters[Counter.TRACKED_KEYS] = tracked.key_count
         counters[Counter.TRACKED_ITEMS] = tracked.item_count
-        memory.other_backlog_bytes = self._others(Counter.CLIENT_BACKLOG_BYTES)
+        memory.other_buffered_bytes = self._others(Counter.CLIENT_BACKLOG_BYTES)
         memory.other_standing_bytes = self._others(Counter.CLIENT_STANDING_BYTES)
 
     def _others(self, counter: CounterId) -> int:
@@ -120,7 +120,7 @@ class ClientBudget:
         else:
             budget_bytes = self._room(self._node_bytes(), Counter.MEMORY_USED_BYTES)
             memory.standing_bytes_max = max(budget_bytes, STANDING_QUOTA_BYTES_MIN)
-            memory.limit_bytes = self._room(self._node_bytes(), *_NO_BACKLOG)
+            memory.limit_bytes = self._room(self._node_bytes(), *_WITHOUT_BUFFERS)
         self._counters[Counter.CLIENT_BUDGET_BYTES] = budget_bytes
         tracked.keys_max = self._share(self._keys_max, Counter.TRACKED_KEYS)
         tracked.bytes_max = self._share(budget_bytes // 2, Counter.TRACKING_BYTES)

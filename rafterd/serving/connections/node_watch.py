@@ -22,7 +22,7 @@ from rafterd.serving.connections.node_redirects import PIN, NodeRedirects
 from rafterd.serving.connections.shard_queries import ShardLinks, ShardQueries
 
 MONITOR_BYTES_MAX = 4 << 20
-"""The backlog to another shard above which lines for its monitors are dropped."""
+"""The unsent bytes to another shard above which lines for its monitors are dropped."""
 
 _LOOK = "look"
 _TOO_MANY = "-BUSY Too many administrative requests in flight; retry later"

@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from rafter_core.slices import Slices
-from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, Backlog
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL, MessageQueue
 from rafter_kv.server.front_end.overload.turns import Turns
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.pubsub.peers import WAIT_SECONDS, Item
@@ -33,7 +33,7 @@ def test_messages_of_another_shard_wait_for_a_later_turn_in_order_and_are_counte
     # Each look at the clock takes 4 ms.
     slices = Slices(world.call_soon, world.errors.append, count(1.0, 0.004).__next__)
     receiver.hub.turns = Turns(slices)
-    receiver.hub.backlog = Backlog(receiver.hub.turns)
+    receiver.hub.queue = MessageQueue(receiver.hub.turns)
     results = [world.shards[1, 0].publish(b"news", b"%d" % number) for number in range(20)]
     world.run(until=lambda: client.pushed)
     assert len(client.pushed) < 10

@@ -59,7 +59,7 @@ class Node:
             self.polls += 1
             for client in self.clients:
                 client.step()
-            self.peak_bytes = max(self.peak_bytes, self.memory.backlog_bytes)
+            self.peak_bytes = max(self.peak_bytes, self.memory.buffered_bytes)
             self.memory.poll(self.polls / 10)
 
 

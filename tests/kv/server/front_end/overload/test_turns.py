@@ -124,7 +124,7 @@ async def test_a_publication_does_not_overtake_the_waiting_messages_of_the_serve
     bench.send(PUBLISHES[-1])
     await bench.finish()
     assert bench.received == [*range(COUNT)]
-    assert bench.front.messages.backlog.size_bytes == 0
+    assert bench.front.messages.queue.size_bytes == 0
 
 
 @on_a_loop
@@ -147,7 +147,7 @@ async def test_a_full_backlog_slows_the_server_down_and_loses_none_of_its_messag
     bench, padding = Bench(), b" " * (1 << 20)
     for number in range(COUNT):
         bench.front.messages.tell(b"news", b"%b%d" % (padding, number))
-        assert bench.front.messages.backlog.size_bytes < BYTES_MAX + 2 * len(padding)
+        assert bench.front.messages.queue.size_bytes < BYTES_MAX + 2 * len(padding)
     for _ in range(COUNT):
         await asyncio.sleep(0)
     assert bench.received == [*range(COUNT)]
