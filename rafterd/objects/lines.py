@@ -20,7 +20,8 @@ from rafterd.objects.log_time import now, signal
 
 Waiter: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=64)]
 
-TURN_SECONDS: Final = 2.0
+CALLED_WAITER_SECONDS: Final = 2.0
+"""How long a waiter that was called has to come."""
 PLACE_SECONDS: Final = 180.0
 """How long a waiter keeps its place without confirming it."""
 WAITERS_MAX: Final = 10_000
@@ -62,7 +63,7 @@ class Lines:
         deadline = self.waiting.get(name, {}).get(waiter)
         if deadline is None:
             return now() >= since and len(self.expiring) < WAITERS_MAX
-        return now() >= since and deadline <= now() + TURN_SECONDS
+        return now() >= since and deadline <= now() + CALLED_WAITER_SECONDS
 
     def expire(self) -> None:
         """Remove the waiters that have not come, and call the others of their lines."""
@@ -75,8 +76,8 @@ class Lines:
 
     def _call_first(self, name: str, count: int) -> None:
         for waiter, deadline in [*islice(self.waiting.get(name, {}).items(), count)]:
-            if deadline > now() + TURN_SECONDS:
-                self._keep_until(name, waiter, now() + TURN_SECONDS)
+            if deadline > now() + CALLED_WAITER_SECONDS:
+                self._keep_until(name, waiter, now() + CALLED_WAITER_SECONDS)
                 signal(waiter)
 
     def _keep_until(self, name: str, waiter: bytes, seconds: float) -> None:

@@ -19,7 +19,7 @@ from rafterd.testing.network import Network, PairEnd, SimTransport
 from rafterd.testing.world import Clock, World
 
 Result = TypeVar("Result")
-TURN_SECONDS = (5e-6, 200e-6)
+ITERATION_SECONDS = (5e-6, 200e-6)
 EXECUTOR_SECONDS = (20e-6, 20e-3)
 CLOSES_MAX = 5
 
@@ -159,7 +159,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             unsent, self.unsent = self.unsent, []
             for transport in unsent:
                 transport.flush()
-        least, most = TURN_SECONDS
+        least, most = ITERATION_SECONDS
         self._free_at = self.world.now + (least + (most - least) * self.world.draw.random())
         self._plan()
 

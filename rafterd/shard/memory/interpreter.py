@@ -45,7 +45,7 @@ BURST_BYTES: Final = 32 << 20
 """After this much is freed, more may follow, so the next trim runs early."""
 INTERVAL_SECONDS: Final = 1.0
 INTERVAL_SECONDS_MAX: Final = 30.0
-_TURN_SECONDS: Final = 0.005
+_TRIM_TURN_SECONDS: Final = 0.005
 _TIME_SHARE: Final = 100
 """Regular trims take at most 1/N of the time."""
 _BLOCK_SIZES: Final = (8 << 20, 256 << 10)
@@ -136,7 +136,7 @@ class HeapTrimmer:
     def _trimming(self, before: int, added: int) -> Iterator[bool]:
         began, spent_seconds = self._now_seconds(), 0.0
         for _ in _releasing_free_blocks() if before >= 2 * BURST_BYTES else ():
-            if (turn_seconds := self._now_seconds() - began) >= _TURN_SECONDS:
+            if (turn_seconds := self._now_seconds() - began) >= _TRIM_TURN_SECONDS:
                 yield True
                 began, spent_seconds = self._now_seconds(), spent_seconds + turn_seconds
         self._trim()

@@ -60,11 +60,11 @@ def test_any_number_of_dead_waiters_delay_a_lock_by_two_turns():
     for owner in [*(b"%d" % n for n in range(50)), b"first", b"second"]:
         join(call, owner)
     call(LocksState.release, "lock", token)
-    call.now += lines.TURN_SECONDS
+    call.now += lines.CALLED_WAITER_SECONDS
     call.settle()
     assert called(call, b"first", b"second") == [b"first", b"second"]
     assert join(call, b"second") is join(call, b"first") is None
-    call.now += lines.TURN_SECONDS
+    call.now += lines.CALLED_WAITER_SECONDS
     assert join(call, b"second") is None
     assert join(call, b"first")
 
@@ -99,7 +99,7 @@ def test_there_are_no_lines_while_a_member_runs_the_old_release():
 @pytest.fixture
 def _no_polling(monkeypatch):
     monkeypatch.setattr(observer, "WAIT_SECONDS", 1000)
-    monkeypatch.setattr(lines, "TURN_SECONDS", 100)
+    monkeypatch.setattr(lines, "CALLED_WAITER_SECONDS", 100)
     monkeypatch.setattr(link, "WAIT_SECONDS_MAX", 1000)
     monkeypatch.setattr(waiting, "LEAVE_SECONDS", 30)
 

@@ -9,7 +9,7 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.server.front_end.discovery.sentinel_view import SentinelView
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.overload.turns import TURN_SECONDS, Turns
+from rafter_kv.server.front_end.overload.turns import CLIENTS_TURN_SECONDS, Turns
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run
 from tests.kv.fake_front_end import SENTINEL_VIEW
@@ -117,7 +117,7 @@ def test_connections_subscriptions_and_the_work_of_a_turn_are_bounded() -> None:
 
 def test_clients_that_ask_together_are_answered_over_several_iterations() -> None:
     async def main() -> None:
-        clock = itertools.count(step=TURN_SECONDS / 4)
+        clock = itertools.count(step=CLIENTS_TURN_SECONDS / 4)
         port = make_port(connections_max=100, now_seconds=clock.__next__)
         clients = [Client(port) for _ in range(100)]
         for client in clients:

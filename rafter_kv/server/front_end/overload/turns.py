@@ -8,7 +8,7 @@ from typing import Final
 
 from rafter_core.slices import Slices
 
-TURN_SECONDS: Final = 0.01
+CLIENTS_TURN_SECONDS: Final = 0.01
 """An iteration may hold the end of one turn and all of the next."""
 _STANDING_SECONDS: Final = 0.2
 
@@ -63,7 +63,7 @@ class Turns:
             self._begin()
 
     def _begin(self) -> None:
-        self._end_seconds = self._clock() + TURN_SECONDS
+        self._end_seconds = self._clock() + CLIENTS_TURN_SECONDS
         self._has_iterated = False
         self._slices.call_soon(self._iterated)
 

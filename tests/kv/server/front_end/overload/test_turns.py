@@ -16,7 +16,7 @@ from rafter_kv.server.front_end.message_hub import (
     MessageHub,
     Subscriber,
 )
-from rafter_kv.server.front_end.overload.turns import TURN_SECONDS
+from rafter_kv.server.front_end.overload.turns import CLIENTS_TURN_SECONDS
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.support.raw_client import request
 
@@ -63,7 +63,7 @@ class Bench(Subscriber):
         return {}
 
     def spend(self) -> None:
-        self.seconds += TURN_SECONDS / 4
+        self.seconds += CLIENTS_TURN_SECONDS / 4
         self.work[self.iteration] += 1
 
     def push(self, data: bytes) -> None:
