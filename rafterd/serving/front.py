@@ -1,4 +1,9 @@
-"""The `FrontEnd` of rafter_kv for one shard: it connects client connections with the node."""
+"""Implements the `FrontEnd` of rafter_kv for one shard: all that a connection needs of its node.
+
+`ClientFront` passes commands on keys to the rerouter, and writes the replies of all connections at
+the end of each round. It also holds the settings in force, and assembles the services in
+`connections/`, `status/` and `backups/` for the commands that need no group.
+"""
 
 import logging
 from collections import deque

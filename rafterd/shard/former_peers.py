@@ -1,5 +1,6 @@
-"""Tells an emptied sole founder that its cluster still exists; see `rafterd.supervisor.bootstrap`.
+"""Keeps a node that has lost its data from bootstrapping again while its former peers connect.
 
+`rafterd.supervisor.bootstrap` needs this for the sole initial member of a cluster, its *founder*.
 Without TLS anybody can send a hello. So a founder whose users all need passwords accepts only a
 call that proves one of them. Peers that share no password with it cannot stop it, but then their
 clients cannot log in to it either.

@@ -1,4 +1,4 @@
-"""The snapshot data of groups for backups, kept at their leaders.
+"""Keeps the frozen data of a group at its leader, while a backup reads it.
 
 Applying RAFTER.IMAGE calls `keep`, which freezes the keys while a thread writes them to a file. The
 file is as large as a snapshot, and unnamed, so it disappears with the process. Clients read it in

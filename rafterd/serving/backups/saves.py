@@ -1,4 +1,4 @@
-"""One shard's part of SAVE and BGSAVE. Its progress is in shared counters, which INFO reads."""
+"""Runs one shard's part of SAVE and BGSAVE. INFO reads its progress from shared counters."""
 
 import time
 from collections.abc import Callable, Mapping

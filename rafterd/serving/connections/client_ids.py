@@ -1,4 +1,4 @@
-"""Client IDs that are unique in the cluster, and exact in JavaScript and Lua (below 2**53)."""
+"""Assigns client IDs that are unique in the cluster, and exact as doubles (below 2**53)."""
 
 from collections.abc import Container
 from typing import Final

@@ -1,8 +1,8 @@
-"""Queries about a node's clients that reach each one exactly once, even while connections move.
+"""Queries all clients of a node, and reaches each exactly once even while connections move.
 
 The asking shard stops all moves, and queries every shard. Once a shard has answered, no connection
-leaves it. So any that was missed is in a mailbox or has arrived since, and a second query covers
-only those.
+leaves it. So a connection that was missed is in a mailbox or has arrived since, and a second query
+covers only those.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""CLIENT TRACKING REDIRECT to a connection on another shard of the node.
+"""Implements CLIENT TRACKING REDIRECT to a connection on another shard of the node.
 
 The target is pinned to its shard when it is found.
 """

@@ -1,7 +1,8 @@
-"""The users of a node: those of `client.acl_file`, as changed by ACL commands.
+"""Holds the users of a node: those of `client.acl_file`, with the changes of ACL commands.
 
-All shards find the same list, also one that is started again. From feature level 2 on it no longer
-changes: see `rafterd.cluster_settings`.
+The list is in shared memory, so all shards see the same one, even after a shard restarts. From
+feature level 2 on, users are replicated instead, and this list no longer changes: see
+`rafterd.cluster_settings`.
 """
 
 from __future__ import annotations

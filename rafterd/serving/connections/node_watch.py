@@ -1,7 +1,7 @@
-"""The node-wide state of SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE.
+"""Makes SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE cover all shards of a node.
 
-Each shard watches its own clients, and is asked for what it has seen. Settings and the numbers of
-monitors are in shared memory, where a shard that was started again finds them.
+Each shard records its own clients, and the shard that gets a command queries the others. Settings
+and the numbers of monitors are in shared memory, where a restarted shard finds them.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Queries of a shard to the other shards of its node, about their clients.
+"""Sends queries about clients to the other shards of a node, and collects their answers.
 
 An answer that does not come in time is left out.
 """

@@ -1,6 +1,7 @@
-"""Tells a shard that a cluster client was given its address for a group without a known leader.
+"""Notifies a shard that it was listed as the primary of a group that has no known leader.
 
-That client may never learn of the leader, so the shard's SCAN must cover the group.
+A cluster client needs an address for every slot, so some shard *stands in*. That client may never
+learn of the real leader, so the stand-in's SCAN must cover the group.
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Counts of clients, commands and errors, in the memory that the shards of a node share.
+"""Counts clients, commands and errors, in the memory that the shards of a node share.
 
 Each shard writes its own counts ten times a second, and before it answers INFO. CONFIG RESETSTAT
 stores the current counts as the origin: INFO shows the difference from the origin, and /metrics the

@@ -1,4 +1,4 @@
-"""The fields of INFO, with the names and formats that monitoring tools for Redis read.
+"""Builds the fields of INFO, with the names and formats that monitoring tools for Redis read.
 
 The figures are sums over all shards of the node, so every shard gives the same answer. A field
 that only shows one counter is part of its declaration: see `rafterd.counters`.

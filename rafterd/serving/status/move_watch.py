@@ -1,4 +1,4 @@
-"""Tells the leader of a group when a replica may move without costing a search index."""
+"""Reports to a group's leader when a replica can move without making a search index unavailable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the counters current that depend on `usable_replicas`, for readiness and the metrics."""
+"""Publishes how many replicas are usable, for readiness and the metrics."""
 
 from __future__ import annotations
 

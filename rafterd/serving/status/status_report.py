@@ -1,4 +1,4 @@
-"""Node status reports, and the RAFTER.STATUS reply built from them.
+"""Builds the status report of a node, and merges all reports into the reply to RAFTER.STATUS.
 
 A report is a list of the fields of `StatusReport` from `version` on. It travels between nodes of
 different versions: a later version may add fields at the end of rows, and at the end of the report.

@@ -2,7 +2,7 @@
 
 Usage is the size of the data and of the log tails. The size of the process does not count: it also
 follows what clients hold, and stays up after they have left, since a process cannot return all the
-memory that it frees. Clients have a budget of their own: see `rafterd.serving.connections.client_budget`.
+memory that it frees. Clients have a budget of their own: see `ClientBudget`.
 
 Without `maxmemory`, the machine or cgroup sets the limit. The address space always sets one.
 

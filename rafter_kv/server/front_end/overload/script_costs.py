@@ -1,4 +1,4 @@
-"""How many scripts of a long pipeline may form one transaction.
+"""Decides how many scripts of a long pipeline may form one transaction.
 
 Others wait for a transaction as a whole, and nothing divides it once it has begun. Execution times
 decide, so distance and queues make no transaction smaller.
