@@ -236,7 +236,7 @@ format: $(DEV_TOOLS) ## Format the code and apply automatic lint fixes
 
 release-check: export PYTHONUNBUFFERED := 1
 release-check: $(DEV_TOOLS) ## Run or resume all checks before a release; ARGS=--list shows their state
-	@$(BIN)/python -m tests.release_check $(ARGS)
+	@$(BIN)/python -m tools.release_check $(ARGS)
 
 dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS
 	compiling/dist.sh $(PYTHONS)

@@ -149,7 +149,7 @@ def test_no_interpreted_class_has_a_base_that_is_compiled_and_closed() -> None:
     compiled_paths = {Path(each) for each in compiled.values()}
     interpreted = [
         path
-        for room in ("rafterd", "rafter_*", "tests", "bench", "examples")
+        for room in ("rafterd", "rafter_*", "tests", "tools", "bench", "examples")
         for path in ROOT.glob(f"{room}/**/*.py")
         if path.relative_to(ROOT) not in compiled_paths and path != ONLY_INTERPRETED
     ]

@@ -6,10 +6,10 @@ import sys
 import click
 import pytest
 
-from tests.release_check.inputs import Inputs, Tree
-from tests.release_check.runner import RESULTS, Runner, State, Step
-from tests.release_check.steps import release_steps
 from tests.support.repository import ROOT
+from tools.release_check.inputs import Inputs, Tree
+from tools.release_check.runner import RESULTS, Runner, State, Step
+from tools.release_check.steps import release_steps
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from bench.costs.samples import SAMPLES
 from tests.mutants.registry import MODULES
-from tests.release_check.inputs import Inputs
-from tests.release_check.runner import Step
 from tests.support.tools import find_tool
+from tools.release_check.inputs import Inputs
+from tools.release_check.runner import Step
 
 BUILD = "RAFTER_COMPILE=1 RAFTER_PROFILE=1 make compile programs"
 UNIT_TESTS = ("tests/core/", "tests/kv/", "tests/transport/", "tests/daemon/", "tests/deploy/")

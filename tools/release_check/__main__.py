@@ -5,9 +5,9 @@ import sys
 
 import click
 
-from tests.release_check.runner import Runner
-from tests.release_check.steps import release_steps
 from tests.support.repository import ROOT
+from tools.release_check.runner import Runner
+from tools.release_check.steps import release_steps
 
 
 @click.command()

@@ -8,11 +8,11 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from pathlib import Path
 
-from tests.release_check.references import References
+from tools.release_check.references import References
 
 _TEST_FILE = re.compile(r"tests/(.*/)?test_\w+\.py")
 _PROGRAM = re.compile(r"tests/(.*/)?(test_\w+|__main__)\.py|bench/.*\.py")
-_NOT_CODE = re.compile(r"docs/.*|.*\.md|\.ci/.*|\.github/.*|tests/release_check/.*")
+_NOT_CODE = re.compile(r"docs/.*|.*\.md|\.ci/.*|\.github/.*|(tests|tools)/release_check/.*")
 _TEST_OF_REPOSITORY = re.compile(r"tests/(mutants/|release_check/)?test_\w+\.py")
 _READS_DOCS = re.compile(
     rb"\.md\b|\bdocs\b|import.*(manual|page)|(manual|pages?|repository) import"

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import click
 
-from tests.release_check.inputs import Inputs, Tree, fingerprint
-from tests.release_check.records import WHOLE, Record, append_record, read_records
+from tools.release_check.inputs import Inputs, Tree, fingerprint
+from tools.release_check.records import WHOLE, Record, append_record, read_records
 
 RESULTS = Path("build", "release-check")
 _NOT_INHERITED = ("ARGS", "MAKEFLAGS", "MAKELEVEL", "PYTEST_ADDOPTS", "RAFTER_COMPILED")
@@ -79,7 +79,7 @@ class Runner:
             # If pytest has failed although every file has passed, any of them may be the cause.
             is_unexplained = not pending and WHOLE in records
             self._file(step, "json").write_text(json.dumps(wanted if is_unexplained else pending))
-            options = f"-p tests.release_check.plugin --pending={RESULTS / step.name}.json"
+            options = f"-p tools.release_check.plugin --pending={RESULTS / step.name}.json"
             command = command.replace("{tests}", " ".join([options, *step.tests]))
         self._build(step)
         has_passed = self._execute(step, command)

@@ -7,14 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.release_check.records import Record, append_record
+from tools.release_check.records import Record, append_record
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add `--pending`."""
     parser.addoption("--pending", type=Path, help="a JSON file of test files and fingerprints")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    """Start to record the results."""
     config.pluginmanager.register(Recorder(config))
 
 
