@@ -1,1 +1,1 @@
-"""Real nodes on hosts in network namespaces. `tests/cluster/test_networks.py` runs them."""
+"""Real nodes on hosts in network namespaces, for `tests/cluster/failures/test_networks.py`."""

@@ -1,4 +1,4 @@
-"""The `bf` commands of node-redis. `tests/cluster/test_bloom_filters.py` has those of redis-py."""
+"""The `bf` commands of node-redis. `tests/cluster/commands` has those of redis-py."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""One node's Sentinel view. Several nodes are in tests/cluster/test_redis_habits.py."""
+"""One node's Sentinel view. Several nodes are in tests/cluster/clients/test_redis_habits.py."""
 
 from pathlib import Path
 

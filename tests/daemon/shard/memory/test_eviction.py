@@ -1,4 +1,4 @@
-"""Eviction debt. tests/cluster/test_eviction.py tests the evictor itself."""
+"""Eviction debt. tests/cluster/memory/test_eviction.py tests the evictor itself."""
 
 from rafterd.shard.memory.eviction import Debt
 

@@ -1,4 +1,4 @@
-"""Transfers from real clusters are in tests/cluster/test_moving.py."""
+"""Transfers from real clusters are in tests/cluster/importing/test_moving.py."""
 
 from rafter_kv.server.commands.command import categories_of
 from rafter_kv.server.commands.full_sync import local

@@ -1,4 +1,4 @@
-"""Transfers from real clusters are in tests/cluster/test_moving.py."""
+"""Transfers from real clusters are in tests/cluster/importing/test_moving.py."""
 
 from pathlib import Path
 

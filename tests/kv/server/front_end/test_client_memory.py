@@ -1,4 +1,4 @@
-"""Who may grow and who is closed, in virtual time; on real nodes: tests/cluster/test_tenants.py."""
+"""Who may grow and who is closed, in virtual time. tests/cluster/memory has real nodes."""
 
 import pytest
 

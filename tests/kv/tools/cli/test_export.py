@@ -1,4 +1,4 @@
-"""Exports of real clusters are in tests/cluster/test_moving.py."""
+"""Exports of real clusters are in tests/cluster/importing/test_moving.py."""
 
 from pathlib import Path
 

@@ -13,8 +13,8 @@ import pytest
 
 from rafterd import GroupError, NodeClient
 from rafterd.objects import LocksState, SyncDict, SyncQueue, Unsupported, proxy
-from tests.cluster import objects_node
-from tests.cluster.objects_node import Ledger
+from tests.cluster.library import objects_node
+from tests.cluster.library.objects_node import Ledger
 from tests.cluster.releases import RELEASES, ROOT, packages_of
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for

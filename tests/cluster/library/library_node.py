@@ -1,4 +1,4 @@
-"""A program with a node in it: `python -m tests.cluster.library_node NODE PORT DIRECTORY`.
+"""A program with a node in it: `python -m tests.cluster.library.library_node NODE PORT DIRECTORY`.
 
 Each line of its standard input is a command for its counter, or "read"; the answer is a line.
 """

@@ -9,9 +9,7 @@ import redis
 
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster.kit import HOST, Cluster, running_cluster
-from tests.cluster.resident import MIB, resident_bytes
-from tests.cluster.searching import create
-from tests.cluster.tenants import (
+from tests.cluster.memory.tenants import (
     APPLICATIONS,
     CARELESS,
     CATALOG,
@@ -21,6 +19,8 @@ from tests.cluster.tenants import (
     Site,
     store_orders,
 )
+from tests.cluster.resident import MIB, resident_bytes
+from tests.cluster.searching import create
 from tests.cluster.workload import PATIENT
 from tests.support.waiting import wait_for
 

@@ -16,10 +16,10 @@ from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
-from tests.cluster import log_replay
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import INSTALLED, RELEASES, packages_of
 from tests.cluster.status import cli_passes
+from tests.cluster.upgrades import log_replay
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
 from tests.kv.data.state.kit import keys_in_first_buckets

@@ -117,7 +117,7 @@ def test_files_keep_every_bit(
 @pytest.fixture
 def source(client: Any, tmp_path: Path) -> Iterator[RealRedis]:
     """A Redis with a stand-in for the module, and the filters `a` and `b`."""
-    code, module = Path(__file__).parents[1] / "support/bloom_module.c", tmp_path / "bloom.so"
+    code, module = Path(__file__).parents[2] / "support/bloom_module.c", tmp_path / "bloom.so"
     subprocess.run([need("cc"), "-fPIC", "-shared", code, "-o", module], check=True)
     settings = (*AT_ONCE, "--loadmodule", str(module))
     with running_redis(tmp_path, *settings, program=need_tool("redis-server")) as server:

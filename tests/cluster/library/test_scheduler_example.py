@@ -13,7 +13,7 @@ import pytest
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
-EXAMPLE = Path(__file__).parents[2] / "examples" / "scheduler.py"
+EXAMPLE = Path(__file__).parents[3] / "examples" / "scheduler.py"
 
 
 def test_jobs_run_through_bad_requests_and_the_death_of_the_leader(tmp_path):

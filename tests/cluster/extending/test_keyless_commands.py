@@ -25,9 +25,9 @@ return replies"""
 @pytest.fixture(scope="module", params=[1, 4], ids=["one group", "four groups"])
 def node(request: pytest.FixtureRequest, module_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(module_path / str(request.param), 1, shards=2, groups=request.param)
-    cluster[1].module = "tests.cluster.keyless_node"
+    cluster[1].module = "tests.cluster.extending.keyless_node"
     try:
-        cluster.start(packages=Path(__file__).parents[2])
+        cluster.start(packages=Path(__file__).parents[3])
         yield cluster
     finally:
         cluster.stop()

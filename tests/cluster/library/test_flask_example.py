@@ -15,7 +15,7 @@ import pytest
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/guides/library-operations.md").read_text("utf-8")
 NODES = (1, 2, 3)
 

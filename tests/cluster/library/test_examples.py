@@ -17,7 +17,7 @@ import pytest
 from tests.cluster.manual import blocks
 from tests.support.waiting import wait_for
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+EXAMPLES = Path(__file__).parents[3] / "examples"
 DEADLINE_SECONDS = 60.0
 
 

@@ -11,7 +11,7 @@ from rafter_kv.client import Client, parse_endpoints
 from tests.cluster.kit import Cluster, Node
 from tests.support.waiting import wait_for
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PACKAGES = "rafter_core", "rafter_kv", "rafter_storage", "rafter_transport", "rafterd"
 LEVELS = f"needs feature level {FEATURE_LEVEL + 1}: .* supports levels up to {FEATURE_LEVEL}"
 FORMATS = r"format \d+, this \w+ reads .*\d"

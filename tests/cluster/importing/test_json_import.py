@@ -40,7 +40,7 @@ Start = Callable[..., AbstractContextManager[RealRedis]]
 
 @pytest.fixture(scope="module")
 def module(module_path: Path) -> Path:
-    source, library = Path(__file__).parents[1] / "support/json_module.c", module_path / "json.so"
+    source, library = Path(__file__).parents[2] / "support/json_module.c", module_path / "json.so"
     subprocess.run([need("cc"), "-fPIC", "-shared", source, "-o", library], check=True)
     return library
 

@@ -23,6 +23,6 @@ def test_a_cluster_serves_and_stays_consistent_through(fault: str, tmp_path: Pat
         pytest.skip(reason)
     program = [sys.executable, "-m", "tests.networks.faults", fault, str(tmp_path)]
     done = subprocess.run(
-        [*UNSHARE, *program, *own_namespaces()], cwd=Path(__file__).parents[2], timeout=SECONDS
+        [*UNSHARE, *program, *own_namespaces()], cwd=Path(__file__).parents[3], timeout=SECONDS
     )
     assert done.returncode == 0, f"see the output, and the logs in {tmp_path}"

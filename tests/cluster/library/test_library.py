@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.library_node import NODES, PROXY_HOST
+from tests.cluster.library.library_node import NODES, PROXY_HOST
 from tests.cluster.releases import RELEASES, ROOT, packages_of
 from tests.faults.proxy import CUT, Proxy
 from tests.support.ports import free_ports
@@ -25,7 +25,8 @@ class Program:
 
     def __init__(self, number: int, first_port: int, directory: Path, code: Path | None = None):
         self._command = [
-            sys.executable, "-m", "tests.cluster.library_node", str(number), str(first_port),
+            sys.executable, "-m", "tests.cluster.library.library_node",
+            str(number), str(first_port),
             str(directory / str(number)),
         ]  # fmt: skip
         self._log = (directory / f"{number}.log").open("ab")

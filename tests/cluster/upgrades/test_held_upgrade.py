@@ -137,7 +137,7 @@ def test_the_previous_release_accepts_the_sample_and_the_shown_defaults(tmp_path
     old, shown = packages_of(RELEASES[PREVIOUS], tmp_path / "old"), tmp_path / "shown.toml"
     shown.write_text(to_toml(*load_config()))
     variables = {**os.environ, **HOLD, "PYTHONPATH": str(old)}
-    for path in (Path(__file__).parents[2] / "deploy" / "rafterd.toml", shown):
+    for path in (Path(__file__).parents[3] / "deploy" / "rafterd.toml", shown):
         command = [sys.executable, "-m", "rafterd", "config", "show", "--config", str(path)]
         done = subprocess.run(command, env=variables, cwd=old, capture_output=True, check=False)
         assert done.returncode == 0, done.stderr

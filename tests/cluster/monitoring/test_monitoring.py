@@ -24,7 +24,7 @@ from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.kv.tools.cli.kit import group_row, node_row
 from tests.support.waiting import wait_for
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 RULES = (ROOT / "deploy/alerts.yaml").read_text()
 
 
