@@ -27,6 +27,7 @@ LOWEST := build/lowest
 PROGRAMS := build/programs
 CONDA := build/conda
 VERSIONS := build/versions
+SCRIPTS := tools/scripts
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PIP_ROOT_USER_ACTION := ignore
@@ -125,33 +126,12 @@ $(REWRITTEN): $(DEV_TOOLS)
 test-library: export RAFTER_COMPILE := 1
 # Run a library example on the compiled wheel, installed without extras.
 test-library: $(COMPILED)
-	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
-	  $(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$$outside" .; \
-	  $(BIN)/python -m venv "$$outside/venv"; \
-	  cp examples/counter.py "$$outside"; \
-	  cd "$$outside"; \
-	  venv/bin/python -m pip install --quiet ./*.whl; \
-	  venv/bin/python -c 'import rafterd.testing, rafter_kv.compilation as build; assert build.is_compiled()'; \
-	  timeout 60 venv/bin/python counter.py
+	$(SCRIPTS)/test-library.sh $(BIN)/python
 
-# This Python has neither os.memfd_create nor file seals, so shards are linked by sockets.
-# A loopback address of its own lets this run beside the other tests.
 test-conda: export RAFTER_COMPILE := 0
 # Run a library example and a server, interpreted, on conda-forge's Python 3.14.
 test-conda: tools
-	[ -d $(CONDA)/python/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/python' \
-	  --override-channels --channel conda-forge python=3.14 pip
-	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
-	  bin='$(CURDIR)/$(CONDA)/python/bin'; host=127.0.3.14; \
-	  "$$bin/python" -m pip install --quiet '.[server]'; \
-	  cd "$$outside"; \
-	  sed "s/127.0.0.1/$$host/g" '$(CURDIR)/examples/counter.py' > counter.py; \
-	  timeout 60 "$$bin/python" counter.py; \
-	  timeout 60 "$$bin/rafterd" --shards 2 --log-level warning --data-dir server --client-listen $$host:22880 \
-	    --peer-listen $$host:22885 --http-listen $$host:22889 & server=$$!; \
-	  trap 'kill $$server && wait $$server; rm -rf "$$outside"' EXIT; \
-	  until redis-cli -h $$host -p 22880 MSET a 1 b 2 c 3 d 4 2> /dev/null | grep -qx OK; do kill -0 $$server; sleep 1; done; \
-	  [ "$$(redis-cli -h $$host -p 22880 MGET a b c d | xargs)" = '1 2 3 4' ]
+	$(SCRIPTS)/test-conda.sh '$(CURDIR)/$(CONDA)/python'
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
 test-lowest test-lowest-sample: export PYTHONDONTWRITEBYTECODE :=
@@ -167,19 +147,10 @@ test-lowest test-lowest-sample: tools
 # missing one is an error. Elsewhere its tests are skipped. Each entry is COMMAND:DEBIAN-PACKAGE.
 TOOLS := chromium:chromium etcd:etcd-server haproxy:haproxy node:nodejs npm:npm openssl:openssl prometheus:prometheus \
   redis-cli:redis-tools redis-server:redis-server sidekiq:ruby-sidekiq strace:strace systemd-analyze:systemd
-# Downloads get three attempts.
-RETRY := sh -c '"$$@" || { sleep 5; "$$@"; } || { sleep 30; "$$@"; }' retry
 
 tools:
 ifeq ($(CI),true)
-	@missing='$(EXTRA_PACKAGES)'; \
-	for tool in $(TOOLS); do command -v $${tool%:*} > /dev/null || missing="$$missing $${tool#*:}"; done; \
-	if [ -n "$$missing" ]; then \
-	  echo Installing $$missing; \
-	  $(RETRY) apt-get update -qq; \
-	  RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
-	    $(RETRY) apt-get install -y -qq --no-install-recommends $$missing > /dev/null; \
-	fi
+	@$(SCRIPTS)/install-packages.sh $(EXTRA_PACKAGES) $(TOOLS)
 	@$(MAKE) --no-print-directory servers
 endif
 
@@ -190,7 +161,7 @@ servers: $(patsubst %,$(CONDA)/.%,redis-server valkey-server seaweedfs)
 
 $(CONDA)/.%:
 	@echo "Installing $* from conda-forge"
-	@$(RETRY) sh -c 'rm -rf "$$0" && micromamba create --quiet --yes --prefix "$$0" --override-channels --channel conda-forge $*' \
+	@$(SCRIPTS)/retry.sh sh -c 'rm -rf "$$0" && micromamba create --quiet --yes --prefix "$$0" --override-channels --channel conda-forge $*' \
 	  '$(CURDIR)/$(CONDA)/$(*:-server=)'
 	@touch $@
 
@@ -206,20 +177,9 @@ programs:
 	@$(MAKE) --silent $(PROGRAMS)/.installed \
 	  || { echo "Cannot install the applications for tests/programs" >&2; [ "$$CI" != true ]; }
 
-# arq and LangGraph need an older redis-py than the others, and the search libraries an older node-redis.
 $(PROGRAMS)/.installed: tests/programs/requirements.txt
 	@echo "Installing the applications for tests/programs"
-	@'$(PYTHON)' -m venv --clear $(PROGRAMS)
-	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --requirement $<
-	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/arq 'arq>=0.26'
-	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/langgraph \
-	  'langgraph>=1' 'langgraph-checkpoint-redis>=0.5'
-	@! command -v npm > /dev/null \
-	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS) \
-	    bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4
-	@! command -v npm > /dev/null \
-	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS)/search \
-	    @langchain/core@1 @langchain/redis@1 redis@4 redis-om@0.4
+	@$(SCRIPTS)/install-programs.sh '$(PYTHON)' $(PROGRAMS)
 	@touch $@
 
 # The mypyc check is skipped if the current sources are already compiled.
@@ -243,9 +203,7 @@ dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS
 
 # Build the container image, and save it in dist/.
 image:
-	set -e; version=$$(sed -n 's/^VERSION = "\(.*\)"/\1/p' rafter_core/release.py); mkdir -p dist; \
-	  docker build --file deploy/Dockerfile --tag rafter:$$version .; \
-	  docker save --output dist/rafter-$$version-image.tar rafter:$$version
+	$(SCRIPTS)/build-image.sh
 
 # Build and check the compiled and the pure-Python wheel in dist/.
 wheel: wheel-compiled wheel-interpreted
@@ -254,18 +212,7 @@ wheel: wheel-compiled wheel-interpreted
 wheel-compiled: export RAFTER_COMPILE := 1
 wheel-interpreted: export RAFTER_COMPILE := 0
 wheel-compiled wheel-interpreted: wheel-%: $(DEV_TOOLS)
-	rm -rf $(WHEEL_CHECK)/$*
-	$(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir $(WHEEL_CHECK)/$*/dist .
-	'$(PYTHON)' -m venv $(WHEEL_CHECK)/$*
-	$(WHEEL_CHECK)/$*/bin/python -m pip install --quiet "$$(echo $(WHEEL_CHECK)/$*/dist/*.whl)[server]"
-	cd $(WHEEL_CHECK)/$* && bin/rafterd config check '$(CURDIR)/deploy/rafterd.toml'
-	cd $(WHEEL_CHECK)/$* && bin/rafterd --version | grep '^$*'
-	cd $(WHEEL_CHECK)/$* && bin/rafterd unit | grep '^ExecStart='
-	cd $(WHEEL_CHECK)/$* && bin/rafter-cli version
-	cd $(WHEEL_CHECK)/$* && bin/python -c 'import rafter_core, rafter_storage, rafter_transport, rafter_kv, rafterd.shard.main; \
-	  from importlib.metadata import files; \
-	  assert sum(str(path).endswith("py.typed") for path in files("rafter")) == 5'
-	mkdir -p dist && cp $(WHEEL_CHECK)/$*/dist/*.whl dist
+	$(SCRIPTS)/build-wheel.sh $* $(BIN)/python '$(PYTHON)' $(WHEEL_CHECK)/$*
 
 # BASE= names another Debian image. IMAGE= tests an image that buildah has, without a build.
 # Build the image and run the chart's pods in network namespaces (needs root and buildah).
@@ -280,16 +227,9 @@ test-containers: $(COMPLETE)
 # Run the cluster tests against each installed wheel.
 test-wheels: test-wheel-compiled test-wheel-interpreted
 
-# The tests run in a copy without the sources. Upgrade tests take old versions from git.
 test-wheel-%: export PYTHONDONTWRITEBYTECODE :=
 test-wheel-%: wheel-% tools programs
-	$(WHEEL_CHECK)/$*/bin/python -m pip install --quiet \
-	  "$$(echo $(WHEEL_CHECK)/$*/dist/*.whl)[dev]"
-	mkdir $(WHEEL_CHECK)/$*/copy
-	cp -r tests bench deploy docs examples README.md pyproject.toml $(WHEEL_CHECK)/$*/copy
-	ln -s '$(CURDIR)/build' $(WHEEL_CHECK)/$*/copy/build
-	cd $(WHEEL_CHECK)/$*/copy && GIT_DIR='$(CURDIR)/.git' ../bin/python -m pytest -rs \
-	  $(or $(ARGS),tests/cluster tests/programs)
+	$(SCRIPTS)/test-wheel.sh $(WHEEL_CHECK)/$* $(or $(ARGS),tests/cluster tests/programs)
 
 bench: $(COMPLETE) ## Run the component benchmarks; `python -m bench` lists all
 	set -e; for name in core storage transport snapshots idle waiting_clients transactions scripts; do \

@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Usage: install-packages.sh [COMMAND:]PACKAGE...
+# Installs Debian packages, except those whose command is there already.
+set -euo pipefail
+retry=$(dirname "$0")/retry.sh
+
+missing=()
+for each in "$@"; do
+  [[ $each == *:* ]] && command -v "${each%:*}" > /dev/null || missing+=("${each#*:}")
+done
+((${#missing[@]})) || exit 0
+
+echo "Installing ${missing[*]}"
+"$retry" apt-get update -qq || true  # the lists that are there may do
+RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
+  "$retry" apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
