@@ -1,4 +1,4 @@
-"""The record of JSON documents."""
+"""The JSON data type: its events, digest and RDB format."""
 
 from collections.abc import Iterator
 from typing import Final

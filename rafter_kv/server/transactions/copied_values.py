@@ -76,7 +76,7 @@ class CopiedValues(Base):
         return True
 
     def add_built(self, database: int, key: bytes, build: Callable[[], Value]) -> None:
-        """Store what makes an excerpt."""
+        """Register a function that builds the part of a value that the command reads."""
         self.built[database, key] = build, 0
 
     def reserve(self, size_bytes: int) -> None:

@@ -29,7 +29,10 @@ _GOLDEN_RATIO: Final = (math.sqrt(5) - 1) / 2
 
 
 class Sweeper:
-    """Sweeps the groups of a taker. Shards with different `number`s do so at different times."""
+    """Purges deleted data from each group's snapshots and log.
+
+    Shards with different `number`s do so at different times.
+    """
 
     def __init__(
         self, taker: SnapshotTaker, log: SegmentManager, wall_seconds: float, number: int

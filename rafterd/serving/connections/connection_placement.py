@@ -26,7 +26,7 @@ IDLE: Final = 0.03
 HOLD_SAMPLES_MIN: Final = 3
 HOLD_SAMPLES_MAX: Final = 512
 MEMORY_SAMPLES: Final = 60
-"""A shard that is busy again within this time after it took connections doubles its hold."""
+"""If a shard is overloaded this soon after accepting connections again, its backoff doubles."""
 GROUP_SHARE: Final = 1 / 3
 """The part of a saturated node's CPU time that its groups are expected to need."""
 _HOME_ADVANTAGE: Final = 1.25

@@ -1,4 +1,4 @@
-"""Which calls stop an emptied sole initial member."""
+"""A node that has lost its data must not bootstrap a new cluster while former peers connect."""
 
 import pytest
 
