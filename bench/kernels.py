@@ -14,11 +14,12 @@ import sys
 import threading
 import time
 
+from rafter_core.slices import finish
 from rafter_kv.compilation import describe
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import LongResult, finish
+from rafter_kv.results import LongResult
 
 ROWS = {
     # Commands, in which # is a new number each time; repetitions; the wanted gain over 0.5.0.

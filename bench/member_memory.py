@@ -17,10 +17,11 @@ from random import Random
 from bench.compare.members import directory_of
 from bench.costs.matrix import Server
 from bench.pages import add_update_option, machine, markdown, publish
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.key_table import DEADLINE_BYTES, KEY_BYTES
-from rafter_kv.results import LongCommand, finish
+from rafter_kv.results import LongCommand
 from tests.support.redis_server import running_redis_port
 from tests.support.tools import find_tool
 

@@ -29,8 +29,8 @@ from bench import search_json
 from bench.compare.members import directory_of
 from bench.figures import Figure, show
 from bench.transactions import cpu_time
+from rafter_core.slices import Incremental, finish
 from rafter_kv.compilation import describe
-from rafter_kv.costs import Incremental
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.index_set import followers_of
@@ -38,7 +38,7 @@ from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.serving import Source, serving
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import LongResult, Result, finish
+from rafter_kv.results import LongResult, Result
 from tests.cluster.kit import running_cluster
 from tests.cluster.searching import wait_until_built
 from tests.cluster.workload import connect

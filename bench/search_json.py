@@ -14,11 +14,12 @@ from collections.abc import Callable
 from functools import partial
 
 from bench.figures import Figure
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.search.index_set import followers_of
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import LongResult, finish
+from rafter_kv.results import LongResult
 
 TENANTS = 600
 GROUPBY = "FT.AGGREGATE i * GROUPBY 2 @country @status REDUCE SUM 1 @price REDUCE AVG 1 @items"

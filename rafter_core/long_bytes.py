@@ -9,10 +9,10 @@ from __future__ import annotations
 import ctypes
 import io
 import struct
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_TURN, Work
 
 Chunk: TypeAlias = bytes | memoryview
 
@@ -60,7 +60,7 @@ class Assembly:
         """Append a chunk of at most `missing_bytes`."""
         self.missing_bytes -= self._file.write(chunk)
 
-    def adding(self, chunk: Chunk) -> Generator[int, None, None]:
+    def adding(self, chunk: Chunk) -> Work:
         """Like `add`, in slices."""
         for view in views_of(chunk):
             self.add(view)

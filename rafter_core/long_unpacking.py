@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgpack
 
 from rafter_core.long_bytes import Assembly, Chunk, ChunkReader
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 
 WINDOW_BYTES: Final = 16 << 10
 """The bytes that msgpack decodes at once. Longer arrays and byte strings are split here."""
@@ -21,7 +21,7 @@ _LENGTH_BYTES: Final = {0xC5: 2, 0xC6: 4, 0xDC: 2, 0xDD: 4}
 """By the first byte of a byte string or an array."""
 
 
-def unpacking(chunks: Sequence[Chunk], *, use_list: bool) -> Generator[int, None, Any]:
+def unpacking(chunks: Sequence[Chunk], *, use_list: bool) -> Incremental[Any]:
     """Return what `msgpack.unpackb` does for the joined chunks. Raises ValueError."""
     reader, length_max = ChunkReader(chunks), sum(map(len, chunks))
     found: list[Any] = []

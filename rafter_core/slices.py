@@ -14,7 +14,9 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 Item = TypeVar("Item")
 Command = TypeVar("Command", bound=Sequence[bytes])
-Work: TypeAlias = Generator[int, None, None]
+Incremental: TypeAlias = Generator[int, None, Item]
+"""Work that yields its cost and returns an `Item`."""
+Work: TypeAlias = Incremental[None]
 
 STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
@@ -155,6 +157,21 @@ class Slices:
         if not self._is_scheduled:
             self._is_scheduled = True
             self.call_soon(self._turn)
+
+
+def finish(work: Generator[Any, None, Item], between: Callable[[], None] | None = None) -> Item:
+    """Run incremental work to completion, and return its result.
+
+    `between` is called after each step, so that a background thread can release the GIL.
+    """
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            value: Item = end.value
+            return value
+        if between is not None:
+            between()
 
 
 def look_through_new_objects() -> None:

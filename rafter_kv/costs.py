@@ -5,15 +5,13 @@ the step of `rafter_core.slices`, about one dict lookup in a loop. Costs decide 
 loop gets control: replies and state never depend on them, so replicas need not agree on them.
 """
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 
 Item = TypeVar("Item")
-Incremental: TypeAlias = Generator[int, None, Item]
-"""Work that yields its cost and returns an `Item`."""
 
 INLINE_BUDGET: Final = 2048
 """The cost at which a command starts to run incrementally: a few milliseconds."""

@@ -35,12 +35,12 @@ never holds anything that UTF-8 cannot encode.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from rafter_core.long_bytes import Assembly
 from rafter_core.sessions.session import ITEM_BYTES, StreamedResult, item_bytes, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, Work, finish
 
 Result: TypeAlias = (
     "bytes | int | float | bool | str | list[Result] | dict[Result, Result] | LongResult | None"
@@ -102,7 +102,7 @@ class LongResult(StreamedResult):
 
     __slots__ = ()
 
-    def in_slices(self) -> Generator[int, None, Result]:
+    def in_slices(self) -> Incremental[Result]:
         """Build the plain value incrementally."""
         raise NotImplementedError
 
@@ -197,7 +197,7 @@ class PagedArray(LongResult):
         """Iterate over the pages."""
         return iter(self._pages) if self._lazy is None else self._lazy
 
-    def stored(self) -> Generator[int, None, PagedArray]:
+    def stored(self) -> Incremental[PagedArray]:
         """Read the lazy parts incrementally; return an array that later writes do not change."""
         array = PagedArray(self.mark)
         for page in self.pages():
@@ -209,7 +209,7 @@ class PagedArray(LongResult):
                 yield STEPS_PER_SLICE
         return array
 
-    def in_slices(self) -> Generator[int, None, Result]:
+    def in_slices(self) -> Incremental[Result]:
         plain: list[Result] = [self.mark] if self.mark else []
         for page in self.pages():
             if page and isinstance(page[0], PagedArray):
@@ -277,17 +277,17 @@ class LongCommand(LongResult):
 
     __slots__ = ("_work",)
 
-    def __init__(self, work: Generator[int, None, Result]) -> None:
+    def __init__(self, work: Incremental[Result]) -> None:
         self._work = work
 
-    def executed(self) -> Generator[int, None, Result]:
+    def executed(self) -> Incremental[Result]:
         """Execute it in slices; return the result, or a `PagedArray`."""
         try:
             return (yield from self._work)
         except CommandError as error:
             return error.line
 
-    def in_slices(self) -> Generator[int, None, Result]:
+    def in_slices(self) -> Incremental[Result]:
         """Execute it in slices, and return the whole result."""
         result = yield from self.executed()
         return (yield from result.in_slices()) if isinstance(result, LongResult) else result
@@ -329,7 +329,7 @@ def array_of(mark: str, values: list[Any]) -> Result:
     return array
 
 
-def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msgpack has it
+def in_parts(result: Any) -> Incremental[Any]:  # noqa: ANN401 - as msgpack has it
     """Return a plain result with its long lists as stored arrays. The result is consumed."""
     if type(result) is not list or not result or result[0] in (NO_ARRAY, EITHER):
         return result
@@ -350,7 +350,7 @@ def draining(items: list[Value]) -> Iterator[Value]:
         yield items.pop()
 
 
-def joining(chunks: list[bytes]) -> Generator[int, None, bytes]:
+def joining(chunks: list[bytes]) -> Incremental[bytes]:
     """Join chunks incrementally, removing them from the list."""
     length = 0
     for begin in range(0, len(chunks), STEPS_PER_SLICE):
@@ -364,22 +364,7 @@ def joining(chunks: list[bytes]) -> Generator[int, None, bytes]:
     return assembly.whole()
 
 
-def finish(work: Generator[int, None, Value], between: Callable[[], None] | None = None) -> Value:
-    """Run incremental work to completion, and return its result.
-
-    `between` is called after each step, so that a background thread can release the GIL.
-    """
-    while True:
-        try:
-            next(work)
-        except StopIteration as end:
-            value: Value = end.value
-            return value
-        if between is not None:
-            between()
-
-
-def discard_result(long_result: LongResult) -> Generator[int, None, None]:
+def discard_result(long_result: LongResult) -> Work:
     """Finish a long command, and read a long array to its end so that it releases its source."""
     result: Result = long_result
     if isinstance(long_result, LongCommand):

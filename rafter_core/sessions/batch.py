@@ -14,7 +14,7 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any, Final, NamedTuple, final
 
 import msgpack
@@ -24,7 +24,7 @@ from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chun
 from rafter_core.long_unpacking import unpacking
 from rafter_core.newer_data import level_too_high, mark_newer
 from rafter_core.sessions.session import BatchStatus
-from rafter_core.slices import as_list
+from rafter_core.slices import Incremental, as_list
 
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 20
@@ -218,7 +218,7 @@ class Batch:
         )
 
 
-def read_batch_incrementally(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
+def read_batch_incrementally(item: object, rules: CommandRules) -> Incremental[Batch]:
     """Like `Batch.from_wire`, but incremental."""
     group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
     commands = yield from _checked(blob, True, rules)
@@ -237,7 +237,7 @@ def _fields(item: object) -> list[Any]:
     return item
 
 
-def _checked(blob: object, is_write: bool, rules: CommandRules) -> Generator[int, None, list[Any]]:
+def _checked(blob: object, is_write: bool, rules: CommandRules) -> Incremental[list[Any]]:
     commands = yield from unpacking_commands(blob)
     if len(commands) > COMMANDS_MAX:
         raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
@@ -282,7 +282,7 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
     return list(commands)
 
 
-def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
+def unpacking_commands(blob: object) -> Incremental[list[Any]]:
     """Like `unpack_commands`, but incremental. The blob may be chunked."""
     if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")

@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from rafter_core.slices import Incremental
 from rafter_kv.replica_placement.spread import Load, Move, Spread, Steps
 
 START: Final = 1.2
@@ -135,7 +136,7 @@ class _Evening:
 
     def _sorted(
         self, groups: Sequence[int], field: int, source: int, target: int, sign: int
-    ) -> Generator[int, None, Iterator[int]]:
+    ) -> Incremental[Iterator[int]]:
         """Return the groups that one node can pass on to another, by their load."""
 
         def key(group: int) -> tuple[float, int]:

@@ -5,9 +5,10 @@ The `…_risk` methods return the reason to refuse a command, or "".
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
+from rafter_core.slices import Incremental
 from rafter_kv.replica_placement.zones import shares
 
 _LISTED_MAX: Final = 10
@@ -81,7 +82,7 @@ class Redundancy(NamedTuple):
 
 def fatal_failures(
     groups: Iterable[Replicas], zones: Mapping[int, str]
-) -> Generator[int, None, tuple[list[int], list[str]]]:
+) -> Incremental[tuple[list[int], list[str]]]:
     """Return the nodes and the zones whose loss would leave one of these groups without a quorum.
 
     The members of each group are its voters. It works incrementally: see `rafter_core.slices`.

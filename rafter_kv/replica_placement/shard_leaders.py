@@ -8,9 +8,10 @@ link crowds one, so chains come to an end. No data moves.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from rafter_core.slices import Incremental
 from rafter_kv.replica_placement.loads import ENOUGH, LOAD_MIN
 from rafter_kv.replica_placement.shards import ShardCounts
 from rafter_kv.replica_placement.spread import Load, Spread, Steps
@@ -80,7 +81,7 @@ class _Chains:
             and commands(group, node) <= commands_max
         ]
 
-    def find(self, first: _Handover) -> Generator[int, None, list[_Handover]]:
+    def find(self, first: _Handover) -> Incremental[list[_Handover]]:
         """Return the shortest chain that begins with a handover; empty if there is none."""
         if self._is_complete([first]):
             return [first]

@@ -7,7 +7,8 @@ import inspect
 from collections.abc import Callable, Iterable, Sized
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin
 
-from rafterd.objects.copies import Copier, complete
+from rafter_core.slices import finish
+from rafterd.objects.copies import Copier
 from rafterd.objects.corrections import COUNTER, DEFAULT, ZONE, Comparer, corrected
 from rafterd.objects.defaults import is_mutable
 from rafterd.objects.fields import Field
@@ -212,7 +213,7 @@ class Version:
     ) -> None:
         """Copy some attributes together. With `converts`, they get their declared types."""
         copier = Copier()
-        values = complete(copier.copy({name: getattr(source, name) for name in names}))
+        values = finish(copier.copy({name: getattr(source, name) for name in names}))
         comparer = Comparer(ZONE, COUNTER, DEFAULT, shared=copier.shared)
         shared: dict[int, Any] = {}
         for name, value in values.items():

@@ -14,7 +14,7 @@ from decimal import Decimal
 from enum import Enum
 from itertools import chain
 from operator import is_
-from typing import Any, Final, TypeAlias, TypeVar, cast
+from typing import Any, Final, TypeAlias, TypeVar
 from uuid import UUID
 
 from rafterd.objects.records import (
@@ -29,7 +29,7 @@ from rafterd.objects.records import (
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator[None, None, T]
-"""Long work that yields after about a millisecond."""
+"""Long work that yields after about a millisecond, and reports no cost."""
 
 ATOMS: Final = frozenset(
     {
@@ -52,15 +52,6 @@ STEP_ITEMS: Final = 256
 _FILLED_ITEMS: Final = 4096
 
 _are_atoms: Final = ATOMS.issuperset
-
-
-def complete(steps: Steps[T]) -> T:
-    """Do long work at once."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as end:
-        return cast("T", end.value)
 
 
 class Copier:

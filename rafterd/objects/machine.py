@@ -12,10 +12,11 @@ from typing import Any, Final, NamedTuple, cast
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
+from rafter_core.slices import finish
 from rafterd.library.api.machine import RELEASE, Capture, Observer, Result
 from rafterd.objects.agreements import Agreement, Terms, VersionError
 from rafterd.objects.classes import Version, version_of
-from rafterd.objects.copies import Checkpoint, Steps, complete
+from rafterd.objects.copies import Checkpoint, Steps
 from rafterd.objects.corrections import Comparer
 from rafterd.objects.errors import InvalidArgument
 from rafterd.objects.fields import Field
@@ -112,7 +113,7 @@ class ObjectMachine:
         self._clock.now = max(self._clock.now, seconds)
 
     def apply(self, commands: Sequence[bytes]) -> list[Reply]:
-        return complete(self.apply_in_steps(commands))
+        return finish(self.apply_in_steps(commands))
 
     def apply_in_steps(self, commands: Sequence[bytes]) -> Steps[list[Reply]]:
         """Do as `apply`, and yield while the state is copied."""
@@ -460,7 +461,7 @@ class ObjectMachine:
 
     def digest(self) -> int:
         """Hash the state, or what the class's own plain `digest` method returns."""
-        return complete(complete(self.freeze_for_digest()))
+        return finish(finish(self.freeze_for_digest()))
 
     def freeze_for_digest(self) -> Steps[Steps[int]]:
         """Return work that does as `digest`, and during which commands may be applied."""

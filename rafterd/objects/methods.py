@@ -29,8 +29,9 @@ from typing import (
 import msgspec
 from xxhash import xxh32_hexdigest
 
+from rafter_core.slices import finish
 from rafterd.library.api.errors import GroupError
-from rafterd.objects.copies import Copier, complete
+from rafterd.objects.copies import Copier
 from rafterd.objects.corrections import ZONE, Comparer, corrected
 from rafterd.objects.defaults import separate_instances
 from rafterd.objects.errors import InvalidArgument, Unsupported
@@ -219,7 +220,7 @@ class Method(Generic[P, R]):
         try:
             # Sorted sets make the reply equal on all replicas.
             payload = shape.encode(
-                complete(Copier(encode).copy(result)) if shape.has_sets else result
+                finish(Copier(encode).copy(result)) if shape.has_sets else result
             )
         except CODING_ERRORS as error:
             return failure(UNSENDABLE, f"it was executed, but its result cannot be sent: {error}")

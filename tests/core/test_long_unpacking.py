@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from rafter_core.long_bytes import STRING_CHUNK_BYTES
 from rafter_core.long_unpacking import DEPTH_MAX, WINDOW_BYTES, unpacking
-from rafter_kv.results import finish
+from rafter_core.slices import finish
 
 LONG = bytes(range(256)) * (WINDOW_BYTES // 256 + 1)
 values = st.recursive(

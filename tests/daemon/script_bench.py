@@ -7,12 +7,11 @@ from collections.abc import Callable
 from typing import Any
 
 from rafter_core.sessions.batch import Batch
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.script_requests import CALL, OPEN, PREPARED, RUN
-from rafter_kv.results import finish
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafterd.kv_service.leader.script_service import ScriptService
 from rafterd.multiraft.routing.requests import ReplyStatus, Request

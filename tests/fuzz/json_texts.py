@@ -3,9 +3,10 @@
 import json
 import random
 
+from rafter_core.slices import finish
 from rafter_kv.data.json.path_syntax import may_match_several, parse_path
 from rafter_kv.data.json.paths import select
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 from tests.fuzz.engine import Target
 from tests.kv.data.json.kit import parsed, parsed_by_tokens, random_value
 

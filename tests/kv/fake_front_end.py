@@ -23,7 +23,7 @@ import uvloop
 from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import deliver
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, finish
 from rafter_kv.data.commands.scan_walks import ScanWalks
 from rafter_kv.data.legacy.engine import ScriptEngine
 from rafter_kv.data.machine.batch_rules import REFUSED, check_commands, without_growth
@@ -38,13 +38,7 @@ from rafter_kv.data.state.transactions import Transactions
 from rafter_kv.data.state.watched_keys import WatchedKeys
 from rafter_kv.data.values.stream import Stream
 from rafter_kv.password import Password
-from rafter_kv.results import (
-    CHANGED,
-    OK,
-    Arguments,
-    LongResult,
-    finish,
-)
+from rafter_kv.results import CHANGED, OK, Arguments, LongResult
 from rafter_kv.server.commands.client_queries import client_answers
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_changes import use_list

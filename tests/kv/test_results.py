@@ -3,17 +3,8 @@ from itertools import islice
 import msgpack
 import pytest
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.results import (
-    OK,
-    Result,
-    finish,
-    invalid_expire,
-    is_error,
-    joining,
-    printable,
-    wrong_arity,
-)
+from rafter_core.slices import STEPS_PER_SLICE, finish
+from rafter_kv.results import OK, Result, invalid_expire, is_error, joining, printable, wrong_arity
 
 
 @pytest.mark.parametrize("result", [OK, b"-ERR in a value", None, 1, 1.5, [], {}, True])

@@ -12,11 +12,10 @@ by the length of the pattern times the length of the key.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.results import finish
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, finish
 
 Matcher: TypeAlias = Callable[[bytes], bool]
 
@@ -48,7 +47,7 @@ def literal_prefix(pattern: bytes) -> bytes:
     return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
 
 
-def parse_pattern(pattern: bytes) -> Generator[int, None, Pattern]:
+def parse_pattern(pattern: bytes) -> Incremental[Pattern]:
     """Compile a pattern incrementally: one token per byte of the key, and one per run of stars."""
     tokens: list[bytes] = []
     kinds, text = bytearray(), bytearray()
@@ -104,12 +103,12 @@ class Pattern:
             return _backtrack(self._tokens, key)
         return finish(self._search(key))
 
-    def covered(self, prefixes: list[bytes]) -> Generator[int, None, list[bytes]]:
+    def covered(self, prefixes: list[bytes]) -> Incremental[list[bytes]]:
         """Return the prefixes that match whatever follows them."""
         is_open = bool(self._kinds) and self._kinds[-1] == _IS_STAR
         return self.select(prefixes if is_open else [])
 
-    def select(self, keys: list[bytes]) -> Generator[int, None, list[bytes]]:
+    def select(self, keys: list[bytes]) -> Incremental[list[bytes]]:
         """Return the keys that match, incrementally whatever their number and length."""
         if self._prefix == b"":
             return keys
@@ -131,7 +130,7 @@ class Pattern:
         yield steps
         return found
 
-    def _search(self, key: bytes) -> Generator[int, None, bool]:
+    def _search(self, key: bytes) -> Incremental[bool]:
         """Match a key that is not empty: each run keeps the first position where it fits."""
         count, star = len(self._tokens), self._kinds.find(_IS_STAR)
         yield 1 + (count + len(key)) // _COMPARISONS_PER_STEP
@@ -154,7 +153,7 @@ class Pattern:
             position = start + star - first
             yield 1
 
-    def _fits(self, first: int, end: int, key: bytes, start: int) -> Generator[int, None, bool]:
+    def _fits(self, first: int, end: int, key: bytes, start: int) -> Incremental[bool]:
         """Return whether the tokens from `first` to before `end` match at `start`."""
         if start + end - first > len(key):
             return False
@@ -165,7 +164,7 @@ class Pattern:
                 yield STEPS_PER_SLICE
         return True
 
-    def _find(self, first: int, end: int, key: bytes, start: int) -> Generator[int, None, int]:
+    def _find(self, first: int, end: int, key: bytes, start: int) -> Incremental[int]:
         """Return where from `start` on the tokens from `first` to before `end` match, or -1."""
         # Shift-and: bit i of `state` is set if the first i + 1 tokens match up to this position.
         masks: dict[int, int] = {}
@@ -183,7 +182,7 @@ class Pattern:
                 yield STEPS_PER_SLICE
         return -1
 
-    def _mask(self, first: int, end: int, byte: int) -> Generator[int, None, int]:
+    def _mask(self, first: int, end: int, byte: int) -> Incremental[int]:
         """Return a number with bit i set if token `first` + i matches a byte."""
         mask = 0
         for begin in range(first, end, _BYTES_PER_SLICE):
@@ -217,7 +216,7 @@ def _backtrack(tokens: list[bytes], key: bytes) -> bool:
     return at == len(tokens)
 
 
-def _parse_set(pattern: bytes, at: int) -> Generator[int, None, tuple[bytes, int]]:
+def _parse_set(pattern: bytes, at: int) -> Incremental[tuple[bytes, int]]:
     """Parse a character class after its `[`; return its members and the next position."""
     negated = pattern[at : at + 1] == b"^"
     if negated:

@@ -5,7 +5,8 @@ from typing import Any, Final
 from zlib import adler32
 
 from rafter_core.features import BIT_OPERATORS_LEVEL
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands

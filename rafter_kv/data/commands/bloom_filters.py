@@ -6,8 +6,8 @@ from typing import Final
 
 from rafter_core.features import BLOOM_LEVEL
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, COPIES, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, COPIES
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.bloom_shape import SCALING, Shape, new_shape, parse_header
 from rafter_kv.data.command_spec import Trait

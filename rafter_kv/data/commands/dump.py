@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import ENTRY_RULES_LEVEL, NEWER_PAYLOADS_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import AHEAD, has_field_deadlines, shifted
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer

@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_core.features import FIELD_EXPIRY_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import shifted
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer

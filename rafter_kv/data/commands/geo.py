@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE, freeing
-from rafter_kv.costs import CHANGES_PER_PAGE, COMPARED_PER_STEP, PICK_COST, Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, freeing
+from rafter_kv.costs import CHANGES_PER_PAGE, COMPARED_PER_STEP, PICK_COST, pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.algorithms.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
 from rafter_kv.data.algorithms.geohash import (
@@ -507,7 +507,7 @@ def _gather(wanted: _Search) -> Incremental[Table]:
     return (yield from gather(map(partial(wanted.entries, found), found.pages())))
 
 
-def smallest(numbers: list[float], count: int) -> Generator[int, None, list[int]]:
+def smallest(numbers: list[float], count: int) -> Incremental[list[int]]:
     """Return the indexes of the `count` smallest of up to NUMBERS_MAX numbers, ascending.
 
     For COUNT, Redis uses the Bentley-McIlroy quicksort and skips the ranges past the count. That
@@ -530,7 +530,7 @@ def smallest(numbers: list[float], count: int) -> Generator[int, None, list[int]
     return order[:count]
 
 
-def _divide(numbers: list[float], part: list[int]) -> Generator[int, None, tuple[int, int]]:
+def _divide(numbers: list[float], part: list[int]) -> Incremental[tuple[int, int]]:
     """Arrange indexes around a pivot; return how many are below it, and how many above."""
     _swap(part, 0, _pivot([numbers[index] for index in part]))
     pivot, last = numbers[part[0]], len(part) - 1

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.state.expired_fields import remove_named_fields
 from rafter_kv.data.state.keyspace import KeySpace

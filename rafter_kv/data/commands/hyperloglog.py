@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
 from rafter_kv.data.commands.long_commands import incremental

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import READ, VARIES, data_commands

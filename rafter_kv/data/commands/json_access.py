@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from rafter_core.features import JSON_LEVEL, SEARCH_RULES_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.commands.declare import data_commands
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget
 from rafter_kv.data.json.edits import Edit, edited

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafter_core.features import JSON_LEVEL, SEARCH_RULES_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.declare import READ
 from rafter_kv.data.commands.json_access import (

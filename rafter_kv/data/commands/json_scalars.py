@@ -4,7 +4,7 @@ from functools import partial
 from math import isinf
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.declare import GROW, READ
 from rafter_kv.data.commands.json_access import (

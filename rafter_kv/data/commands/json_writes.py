@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import GROW, WRITE
 from rafter_kv.data.commands.json_access import (

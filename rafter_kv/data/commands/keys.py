@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import Access, Routing, Trait
 from rafter_kv.data.commands import overlaid_keys

@@ -7,8 +7,8 @@ operations on integers make the next one (Hyyrö, Bit-Parallel LCS-length Comput
 
 from typing import Final, NamedTuple
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import incremental

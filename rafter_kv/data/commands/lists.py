@@ -3,8 +3,8 @@
 from itertools import chain
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,

@@ -8,15 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import (
-    CHANGES_PER_PAGE,
-    COPIES,
-    INLINE_BUDGET,
-    PICK_COST,
-    Incremental,
-    keeping_result,
-)
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, keeping_result
 from rafter_kv.data.command_spec import Operation
 from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.state.keyspace import KeySpace

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, cast
 
 from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly
-from rafter_kv.costs import BYTES_PER_STEP, INLINE_BUDGET, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP, INLINE_BUDGET
 from rafter_kv.data.state.keyspace import Text
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.long_string import LongString

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.values.table import Table

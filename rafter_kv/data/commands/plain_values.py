@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.rdb import values as plain
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.types.basic import SORTED_SET, build_sorted_set, in_range

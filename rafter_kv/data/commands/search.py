@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rafter_core.features import SEARCH_LEVEL
-from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.combining import all_ok, first
 from rafter_kv.data.commands.declare import GROW, NONE, READ, WRITE, data_commands

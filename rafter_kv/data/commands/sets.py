@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import CHANGE_COST, PICK_COST, Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import CHANGE_COST, PICK_COST, pages_of
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from rafter_core.features import SORT_LIMIT_LEVEL
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
+from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, pages_of
 from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import option_count, parse_integer, require_integer

@@ -5,7 +5,8 @@ from itertools import repeat
 from math import isnan
 from typing import Final
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import integer_at_least, require_integer

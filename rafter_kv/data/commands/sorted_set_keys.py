@@ -4,8 +4,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value

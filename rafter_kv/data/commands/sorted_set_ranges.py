@@ -6,7 +6,8 @@ Whatever it is named by, a range is a span of positions in the order of the set.
 from math import inf, nextafter
 from typing import Final, TypeAlias
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_bound
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import (

@@ -3,7 +3,8 @@
 from math import isnan
 from typing import Final
 
-from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.arguments import (

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from rafter_kv.costs import CHANGE_COST, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST
 from rafter_kv.data.command_spec import Access
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import WRITE_FAST, data_commands

@@ -3,7 +3,8 @@
 from typing import Final
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
-from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.absolute_times import shift_options
 from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer

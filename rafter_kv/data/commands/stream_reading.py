@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafter_core.features import READ_OPTIONS_LEVEL, STREAM_OPTIONS_LEVEL
-from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE
 from rafter_kv.data.command_spec import NO_WAIT, Access, Blocking, Trait
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import NONE, data_commands

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from rafter_kv.costs import CHANGE_COST, INLINE_BUDGET, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, INLINE_BUDGET
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.state.keyspace import KeySpace

@@ -3,8 +3,7 @@
 from typing import Final
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
-from rafter_core.slices import as_list
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental, as_list
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import (

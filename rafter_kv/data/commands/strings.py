@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.command_spec import Access, Routing, Trait
 from rafter_kv.data.commands.absolute_times import shift_options
 from rafter_kv.data.commands.arguments import (

@@ -11,7 +11,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec import Raw
 
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.json.budget import BYTES_PER_STEP
 from rafter_kv.data.json.nodes import Node, root_of
 from rafter_kv.data.json.path_syntax import (

@@ -2,8 +2,7 @@
 
 from typing import Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.json.nodes import Node
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.parser import TOO_LARGE

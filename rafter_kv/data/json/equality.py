@@ -1,6 +1,6 @@
 """Compares values. The order of members does not matter."""
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
 from rafter_kv.data.json.members import labels_of
 from rafter_kv.data.json.nodes import Node, child_pages, length_of, page_cost

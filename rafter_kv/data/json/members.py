@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.nodes import Node, child_pages, page_cost
 
 _BYTES_PER_TABLE: Final = 64 << 10

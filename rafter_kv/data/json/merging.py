@@ -3,8 +3,7 @@
 from collections.abc import Iterator
 from typing import TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.json.members import labels_of
 from rafter_kv.data.json.nodes import NULL, Node, child_pages, page_cost, root_of
 from rafter_kv.data.json.output import Output

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafter_core.long_bytes import Assembly
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.json.budget import Budget
 from rafter_kv.data.json.scalars import CHARACTERS, Number, number_of, unescaped
 from rafter_kv.data.json.scanning import (

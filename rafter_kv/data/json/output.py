@@ -3,7 +3,8 @@
 from typing import Final
 
 from rafter_core.long_bytes import Assembly
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.results import CommandError
 
 _SHARED_BYTES_MIN: Final = 4 << 10

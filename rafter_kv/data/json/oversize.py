@@ -15,7 +15,8 @@ from typing import Final
 
 from msgspec import DecodeError, Raw
 
-from rafter_kv.costs import BYTES_PER_STEP, COPIED_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP, COPIED_PER_STEP
 from rafter_kv.data.json import budget
 from rafter_kv.data.json.bulk import Bulk, Children, name_of, selected_by
 from rafter_kv.data.json.merging import merge

@@ -9,7 +9,7 @@ import re
 from math import isinf
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.members import Labels, labels_of
 from rafter_kv.data.json.nodes import characters_end, child_pages, page_cost, root_of
 from rafter_kv.data.json.output import Output

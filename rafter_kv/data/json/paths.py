@@ -5,7 +5,7 @@ Matches come in the order of RFC 9535; descendants follow their parent, in the o
 
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
 from rafter_kv.data.json.equality import are_equal
 from rafter_kv.data.json.nodes import (

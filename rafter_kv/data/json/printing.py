@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.nodes import characters_end
 from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.scanning import QUOTE

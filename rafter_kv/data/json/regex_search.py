@@ -6,7 +6,7 @@ remembered for one command only, so that the steps that it spends depend on no o
 
 from typing import Final, TypeAlias
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.budget import Budget
 from rafter_kv.data.json.nodes import Node, content_pieces
 from rafter_kv.data.json.regex_syntax import (

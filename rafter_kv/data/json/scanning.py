@@ -7,7 +7,7 @@ nanoseconds per byte. The window that has the wanted position is halved until it
 import re
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 
 DEPTH_MAX: Final = 128
 """How many arrays and objects may enclose a value. Part of the state machine."""

@@ -11,8 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_TURN, Incremental
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.scripts import LOW_MEMORY, SOURCE
 from rafter_kv.data.legacy.long_run import LongRun

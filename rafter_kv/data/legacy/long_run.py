@@ -6,11 +6,11 @@ thread, never concurrently with the event loop.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from threading import Lock, Thread
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_TURN, Incremental
 from rafter_kv.results import Result
 
 SLICE_STEPS: Final = 50_000
@@ -37,7 +37,7 @@ class LongRun:
         self._result: Result = None
         self._error: BaseException | None = None
 
-    def in_slices(self) -> Generator[int, None, Result]:
+    def in_slices(self) -> Incremental[Result]:
         """Run the script, and yield after each slice."""
         self._loop_turn.acquire()
         self._script_turn.acquire()

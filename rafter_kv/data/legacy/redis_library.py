@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from lupa import lua51
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import CommandSpec, Operation
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.hashes import hscan, paired_options

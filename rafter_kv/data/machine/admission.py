@@ -11,8 +11,8 @@ from functools import partial
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_core.slices import as_list
-from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
+from rafter_core.slices import Incremental, as_list
+from rafter_kv.costs import CHECKS_PER_PAGE, ends_page
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.feeds import DELIVER
 from rafter_kv.data.commands.newer_payloads import permitted

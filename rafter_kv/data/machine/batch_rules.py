@@ -11,7 +11,8 @@ from rafter_core.sessions.batch import (
     CommandRules,
     pack_commands,
 )
-from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHECKS_PER_PAGE
 from rafter_kv.data.commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.chains import CHAIN

@@ -19,8 +19,7 @@ import msgspec
 
 from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
 from rafter_core.sessions.batch import PayloadError
-from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_TURN, Incremental
 from rafter_kv.data.command_spec import Operation
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import call_metered

@@ -9,7 +9,8 @@ The replies to logged reads have a bound too, since every replica builds and kee
 from collections.abc import Sequence
 from typing import Final
 
-from rafter_kv.costs import CHECKS_PER_PAGE, Incremental, ends_page
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHECKS_PER_PAGE, ends_page
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.growth_rules import (

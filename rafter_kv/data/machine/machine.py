@@ -6,7 +6,7 @@ only an optimization.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -25,9 +25,8 @@ from rafter_core.sessions.batch import (
 )
 from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
 from rafter_core.sessions.session import BatchStatus, Session, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE, as_list, slice_end
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list, finish, slice_end
 from rafter_core.state_machine import Update
-from rafter_kv.costs import Incremental
 from rafter_kv.data.command_spec import Operation, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.long_commands import run_inline
@@ -77,7 +76,6 @@ from rafter_kv.results import (
     LongResult,
     PagedArray,
     Result,
-    finish,
     word_at,
 )
 
@@ -667,7 +665,7 @@ class StoreBudget:
         changed: list[bytes],
         before: int,
         now_ms: int,
-    ) -> Generator[int, None, Result]:
+    ) -> Incremental[Result]:
         result = yield from work.executed()
         self._used_bytes += _size(_reached(keyspace, name), changed, now_ms) - before
         return result

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from rafter_kv.costs import INLINE_BUDGET, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import INLINE_BUDGET, pages_of
 from rafter_kv.data.machine.steps import (
     ABORTED,
     NO_SPACE,

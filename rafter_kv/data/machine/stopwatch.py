@@ -4,10 +4,10 @@ Times are in *ticks* of 0.1 µs. Those of short commands are then small integers
 allocation, and one byte in a reply.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Any, Final
 
-from rafter_core.slices import Slices
+from rafter_core.slices import Incremental, Slices
 
 TICKS_PER_MICROSECOND: Final = 10
 
@@ -53,8 +53,8 @@ class Stopwatch:
 
 
 def timed(
-    work: Generator[int, None, Any], now_seconds: Callable[[], float], times: list[int], at: int
-) -> Generator[int, None, Any]:
+    work: Incremental[Any], now_seconds: Callable[[], float], times: list[int], at: int
+) -> Incremental[Any]:
     """Run incremental work, and add its time without the pauses to `times[at]`."""
     try:
         while True:

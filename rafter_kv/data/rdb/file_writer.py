@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import Final, cast
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head, valkey_fields
 from rafter_kv.data.rdb.file_reader import Entry
@@ -25,7 +26,6 @@ from rafter_kv.data.rdb.values import (
     before_redis_8,
 )
 from rafter_kv.data.types.registry import write_value
-from rafter_kv.results import finish
 
 _BUFFER_BYTES: Final = 64 << 10
 

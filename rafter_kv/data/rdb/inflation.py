@@ -1,8 +1,8 @@
 """Measures a RESTORE payload without decompressing its strings or unpacking its elements."""
 
-from collections.abc import Generator
 from typing import Final
 
+from rafter_core.slices import Work
 from rafter_kv.data.rdb.bloom_filters import read_layers
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.modules import BLOOM_TYPE, module_type_of
@@ -80,7 +80,7 @@ class Inflation:
         inflated = min(_LZF_GROWTH_MAX * unseen_bytes, INFLATED_BYTES_MAX)
         return 2 * (self.size_bytes + inflated) + self._overhead_bytes
 
-    def measure(self) -> Generator[int, None, None]:
+    def measure(self) -> Work:
         """Read the payload. Raises CommandError for a node that would take too long to unpack."""
         source = self._source
         try:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from rafter_core.features import NEWER_PAYLOADS_LEVEL
 from rafter_core.long_bytes import views_of
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.rdb.checksum import crc64
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.expiring_hashes import redis_fields, redis_head
@@ -90,9 +90,7 @@ def dump(value: Value) -> bytes:
     return payload + crc64(payload).to_bytes(8, "little")
 
 
-def dump_in_slices(
-    count: int, parts: Iterable[Value], earliest_ms: int = 0
-) -> Generator[int, None, bytes]:
+def dump_in_slices(count: int, parts: Iterable[Value], earliest_ms: int = 0) -> Incremental[bytes]:
     """Like `dump`, for a value in chunks. Streams are not supported.
 
     `count` is the number of its members, or of the bytes of a string or document. For a hash with
@@ -127,7 +125,7 @@ def dump_in_slices(
     return (yield from joining(chunks))
 
 
-def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, bytes]:
+def dump_stream_in_slices(parts: Iterator[StreamData]) -> Incremental[bytes]:
     """Like `dump`, for a stream in parts: see `write_stream`."""
     kind, chunks = yield from write_stream(parts)
     chunks.insert(0, bytes((kind,)))
@@ -166,7 +164,7 @@ def load_pairs(payload: bytes) -> list[bytes]:
     return [read_string(source) for _ in range(2 * read_count(source))]
 
 
-def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iterator[Value]]:
+def load_in_slices(payload: bytes, part_bytes: int) -> Incremental[Iterator[Value]]:
     """Check a payload in slices; return an iterator over its value, as `read_value` does.
 
     Raises FooterError, or RdbError for a type that the version of the payload does not have.

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, Work
 from rafter_kv.data.rdb.primitives import write_length
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import (
@@ -35,7 +35,7 @@ _COUNT_UNKNOWN: Final = 0xFFFF
 
 def write_stream(
     parts: Iterator[StreamData], take_node: Callable[[bytes], None] | None = None
-) -> Generator[int, None, tuple[int, list[bytes]]]:
+) -> Incremental[tuple[int, list[bytes]]]:
     """Return the number of the form and the chunks of a stream in it, in slices.
 
     `parts` are as `read_stream` yields them: the last one has the metadata. `take_node` receives
@@ -100,9 +100,7 @@ def _raw_id(entry_id: StreamId) -> bytes:
     return entry_id[0].to_bytes(8, "big") + entry_id[1].to_bytes(8, "big")
 
 
-def _write_consumers(
-    kind: int, group: ConsumerGroup, chunks: list[bytes]
-) -> Generator[int, None, None]:
+def _write_consumers(kind: int, group: ConsumerGroup, chunks: list[bytes]) -> Work:
     released: set[StreamId] = set()
     released_chunks = [write_length(len(group.released))]
     for begin in range(0, len(group.released), _PENDING_PER_SLICE):
@@ -143,7 +141,7 @@ def _write_consumers(
         chunks += released_chunks
 
 
-def _write_producers(producers: ProducerData, chunks: list[bytes]) -> Generator[int, None, None]:
+def _write_producers(producers: ProducerData, chunks: list[bytes]) -> Work:
     by_producer: dict[bytes, list[bytes]] = {}
     for producer, name, entry_id in producers.requests:
         record = write_length(len(name)) + name + _write_id(entry_id)
@@ -158,7 +156,7 @@ def _write_producers(producers: ProducerData, chunks: list[bytes]) -> Generator[
     chunks += (write_length(producers.added_count), write_length(producers.duplicate_count))
 
 
-def _stream_node(entries: list[StreamEntry]) -> Generator[int, None, bytes]:
+def _stream_node(entries: list[StreamEntry]) -> Incremental[bytes]:
     """Return the first ID of a node and its listpack, each as a string, in slices."""
     names = entries[0].fields[::2]
     base = entries[0].id

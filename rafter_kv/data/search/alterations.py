@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.query_parser import parse_query
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.schema import Definition, schema_of

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.json.nodes import BOOLEAN, NULL, STRING, Node, content_of
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import select

@@ -7,7 +7,7 @@ from enum import Enum, auto
 from typing import Any, Final
 
 from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RULES_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, Request
 from rafter_kv.data.search.language.schema import schema_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sized
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.schema import Definition, schema_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.portions import Portions

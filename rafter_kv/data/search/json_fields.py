@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.nodes import Node, root_of
 from rafter_kv.data.json.path_syntax import Filter, Name, Query, parse_path
 from rafter_kv.data.json.paths import Evaluation

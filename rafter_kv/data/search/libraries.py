@@ -5,8 +5,7 @@ from __future__ import annotations
 import threading
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_TURN, Incremental
 from rafter_kv.data.values.kernels import ProcessorError, import_with_numpy
 from rafter_kv.results import CommandError, printable
 

@@ -15,7 +15,8 @@ import secrets
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.costs import INLINE_BUDGET, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
 from rafter_kv.data.search.resources import Account
 

@@ -28,7 +28,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.algorithms.patterns import literal_prefix, parse_pattern
 from rafter_kv.data.search.parts import decode, encode
 from rafter_kv.results import Arguments, CommandError

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from xxhash import xxh3_64_digest
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.alterations import suffices
 from rafter_kv.data.search.catalog import resolve
 from rafter_kv.data.search.failures import describe

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.slot_transfer.chunks import import_chunk
 from rafter_kv.data.state.expired_fields import remove_expired_fields
 from rafter_kv.data.state.key_changes import HANDED_OVER
@@ -38,7 +38,7 @@ from rafter_kv.results import LongCommand
 from rafter_kv.slot_table import unpack_table
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Mapping
+    from collections.abc import Mapping
 
     from rafter_core.slices import Work
     from rafter_kv.data.state.databases import Databases
@@ -139,12 +139,12 @@ def _continue_copy(databases: Databases, command: Arguments, now_ms: int) -> Res
     return LongCommand(_copy(import_chunk(databases, command[5])))
 
 
-def _copy(work: Work) -> Generator[int, None, Result]:
+def _copy(work: Work) -> Incremental[Result]:
     yield from work
     return []
 
 
-def _expire(databases: Databases, time_ms: int) -> Generator[int, None, Result]:
+def _expire(databases: Databases, time_ms: int) -> Incremental[Result]:
     for _ in range(_KEYS_PER_COMMAND // STEPS_PER_SLICE):
         due = [each for each in databases.used() if 0 < (each.next_deadline_ms() or 0) <= time_ms]
         if not due:
@@ -155,7 +155,7 @@ def _expire(databases: Databases, time_ms: int) -> Generator[int, None, Result]:
     return [1]
 
 
-def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Result]:
+def _count(databases: Databases, moving: MovingSlots) -> Incremental[Result]:
     looked = 0
     while moving.counted < BUCKET_COUNT and looked < _KEYS_PER_COMMAND:
         number = moving.counted
@@ -169,7 +169,7 @@ def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Re
     return [BUCKET_COUNT - moving.counted]
 
 
-def _sweep(databases: Databases) -> Generator[int, None, Result]:
+def _sweep(databases: Databases) -> Incremental[Result]:
     state, looked, left = databases.migration, 0, 0
     for kind in STATE_KINDS.values():
         kind.abandon(databases)
@@ -207,7 +207,7 @@ def _hand_over(databases: Databases, table: SlotTable) -> None:
         keyspace.report(HANDED_OVER)
 
 
-def _adopt(databases: Databases, table: SlotTable) -> Generator[int, None, Result]:
+def _adopt(databases: Databases, table: SlotTable) -> Incremental[Result]:
     state = databases.migration
     foreign = MovingSlots(bytes([1 - owned for owned in table.mask_of(state.group)]), True, 0)
     databases.set_moving(foreign)

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
 from rafter_core.features import FEATURE_LEVEL
-from rafter_kv.costs import CHECKS_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHECKS_PER_PAGE
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.feed_set import FeedSet
 from rafter_kv.data.state.key_changes import INSTALLED, SWAPPED

@@ -4,12 +4,13 @@ It covers content, never representation: replicas may have built their state fro
 snapshots, and with different versions. Nodes compare it, so a change needs a new feature level.
 """
 
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 from typing import Any, Final
 
 import msgspec
 from xxhash import xxh3_64, xxh3_64_intdigest
 
+from rafter_core.slices import Incremental
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.kinds.registry import STATE_KINDS
 from rafter_kv.data.state.removed import dropped
@@ -46,7 +47,7 @@ class StateDigest:
         moving = databases.migration.moving
         self._hidden = moving if moving is not None and moving.is_hidden else None
 
-    def compute(self) -> Generator[int, None, int]:
+    def compute(self) -> Incremental[int]:
         """Yield counts of steps, and return 64 bits. Call it once.
 
         Raises RuntimeError if it is closed, or if a snapshot has replaced the state.
@@ -60,9 +61,7 @@ class StateDigest:
                 yield 1
         return total & _MASK
 
-    def _bucket_digest(
-        self, database: int, keys: FrozenKeys, number: int
-    ) -> Generator[int, None, int]:
+    def _bucket_digest(self, database: int, keys: FrozenKeys, number: int) -> Incremental[int]:
         values, deadlines = keys.bucket(number)
         total, hidden = 0, self._hidden
         try:
@@ -87,7 +86,7 @@ class StateDigest:
             keys.close(keyspace.lazy_free)
 
 
-def _value_digest(value: Value, seed: int) -> Generator[int, None, int]:
+def _value_digest(value: Value, seed: int) -> Incremental[int]:
     if isinstance(value, bytes) and len(value) <= STEP_BYTES:
         return xxh3_64_intdigest(value, seed)
     if isinstance(value, PackedCollection):

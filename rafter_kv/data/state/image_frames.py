@@ -27,9 +27,10 @@ from rafter_core.long_bytes import (
 )
 from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.slices import finish
 from rafter_kv.data.state.giving_way import give_way
 from rafter_kv.data.state.removed import free
-from rafter_kv.results import PagedArray, finish
+from rafter_kv.results import PagedArray
 
 CHUNK_BYTES: Final = 256 << 10
 """Bytes in one chunk of the stream, at most."""

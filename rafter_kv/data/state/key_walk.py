@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, RANK_BITS, RANK_COUNT, rank_of
 from rafter_kv.slots import POSITION_BITS
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
-
     from rafter_kv.data.state.keyspace import KeySpace
 
 _PICKS_MAX: Final = 100
@@ -53,9 +51,7 @@ def _locate(keyspace: KeySpace, index: int) -> tuple[int, int]:
     return number, index
 
 
-def scan_keys(
-    keyspace: KeySpace, position: int, count: int, now_ms: int
-) -> Generator[int, None, ScanPage]:
+def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Incremental[ScanPage]:
     """Scan about `count` keys from `position` incrementally, ordered by bucket and hash.
 
     A position is (bucket, 24 bits of the hash), so it means the same after any insertion, removal
@@ -102,7 +98,7 @@ def scan_keys(
 
 def _part_of(
     keyspace: KeySpace, number: int, first: int, end: int, count: int
-) -> Generator[int, None, tuple[list[bytes], int]]:
+) -> Incremental[tuple[list[bytes], int]]:
     """Return the first `count` keys in a range of ranks, and the next rank; `end` if there is none.
 
     A position cannot separate keys of equal rank, so they are returned together.

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.results import Arguments, Result

@@ -39,6 +39,7 @@ from rafter_core.features import PACKED_LEVEL
 from rafter_core.newer_data import mark_newer
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import Session, Sessions
+from rafter_core.slices import finish
 from rafter_kv.data.state.databases import DATABASES, Databases
 from rafter_kv.data.state.giving_way import give_way
 from rafter_kv.data.state.image_frames import (
@@ -65,7 +66,7 @@ from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.packed_array import as_plain
 from rafter_kv.data.values.packed_collection import PackedCollection, pack
-from rafter_kv.results import finish, in_parts
+from rafter_kv.results import in_parts
 
 FORMAT_NAME: Final = "rafter-kv"
 FORMAT_VERSION: Final = 5

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.slices import Incremental
 from rafter_kv.data.state.key_usage import RECORD_BYTES
 from rafter_kv.data.state.key_walk import visible_count
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, position_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable
 
     from rafter_core.slices import Work
     from rafter_kv.data.state.databases import Databases
@@ -96,7 +97,7 @@ class Victims:
             self._has_met_lock = True
         return True
 
-    def _sample(self) -> Generator[int, None, list[Any]]:
+    def _sample(self) -> Incremental[list[Any]]:
         """Return at least SAMPLE_KEYS of (rank, tiebreak, database, key), or else all there are."""
         sample: list[Any] = []
         keyspaces = [*self._databases.used()]

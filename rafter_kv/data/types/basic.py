@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from rafter_core.features import COLLECTIONS_LEVEL
 from rafter_core.long_bytes import views_of
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.rdb import members as rdb
 from rafter_kv.data.rdb.expiring_hashes import EXPIRING_HASHES, redis_fields, redis_head
 from rafter_kv.data.rdb.primitives import write_length

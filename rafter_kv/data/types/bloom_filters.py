@@ -6,7 +6,8 @@ from typing import Final
 
 from rafter_core.features import BLOOM_LEVEL
 from rafter_core.long_bytes import ChunkReader
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.bloom_shape import parse_header
 from rafter_kv.data.rdb.bloom_filters import read_filter, spans_of, write_filter
 from rafter_kv.data.rdb.modules import BLOOM_TYPE

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Generic, TypeAlias, TypeVar
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.rdb.source import Source
 
 Command: TypeAlias = Sequence[bytes | str | int]

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafter_core.features import JSON_LEVEL
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental, finish
 from rafter_kv.data.json.parser import canonical
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.modules import read_document, write_document
@@ -13,7 +13,7 @@ from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.data_type import Command, DataType
 from rafter_kv.data.values.document import DOCUMENT_KIND, Document
-from rafter_kv.results import CommandError, finish, joining
+from rafter_kv.results import CommandError, joining
 
 _BYTES_MAX: Final = 512 << 20
 

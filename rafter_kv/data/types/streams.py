@@ -8,8 +8,8 @@ from itertools import chain, groupby
 from typing import Final
 
 from rafter_core.features import COLLECTIONS_LEVEL
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, finish
+from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.spool import spooled
 from rafter_kv.data.rdb.stream_reader import read_stream
@@ -35,7 +35,6 @@ from rafter_kv.data.values.expansion import check_expansion
 from rafter_kv.data.values.id_table import SEQUENCE_BITS, SEQUENCE_MAX, IdTable
 from rafter_kv.data.values.producers import COUNT_MAX, DURATION_MAX, Producers
 from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import finish
 
 _COUNTER_MAX: Final = (1 << 63) - 1
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Any, Final, TypeAlias
 
-from rafter_kv.costs import CHANGE_COST, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, IdTable
 from rafter_kv.data.values.relocation import Relocation, Replaced, relocated_number
 from rafter_kv.data.values.table import Table

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 from rafter_core.long_bytes import ChunkReader
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.values.collection import PART_BYTES, Collection
 from rafter_kv.data.values.packed_array import encode, string_at
 from rafter_kv.results import joining

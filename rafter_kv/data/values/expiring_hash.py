@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from mypy_extensions import i64
 
-from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.values.bucket import DictBucket
 from rafter_kv.data.values.collection import packed_memory
 from rafter_kv.data.values.columns import encode_exactly

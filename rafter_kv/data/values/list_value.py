@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence, Sized
 from typing import Any, Final, TypeAlias
 
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.values import packed_array
 from rafter_kv.data.values.bucket import IN_PLACE_BYTES_MAX, USES_MAX
 from rafter_kv.data.values.collection import (

@@ -9,8 +9,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
 from rafter_kv.results import PAGE_VALUES
 
 SORTED_AT_ONCE_MAX: Final = 512

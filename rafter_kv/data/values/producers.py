@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.values.id_table import SEQUENCE_BITS, IdTable
 from rafter_kv.data.values.relocation import Relocation, Replaced
 from rafter_kv.data.values.table import Table

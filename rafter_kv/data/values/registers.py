@@ -16,8 +16,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.values.kernels import KERNELS
 from rafter_kv.data.values.murmur import murmur_hash_64a
 from rafter_kv.data.values.sparse_registers import (

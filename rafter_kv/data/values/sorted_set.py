@@ -13,7 +13,8 @@ from itertools import chain
 from math import copysign
 from typing import Any, Final, TypeAlias
 
-from rafter_kv.costs import CHANGES_PER_PAGE, COPIED_PER_STEP, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGES_PER_PAGE, COPIED_PER_STEP, pages_of
 from rafter_kv.data.values.collection import (
     LISTPACK_MEMBER_BYTES_MAX,
     LISTPACK_MEMBERS_MAX,

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator, Sized
 from itertools import chain
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
+from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
 from rafter_kv.data.values import crowded_bucket, packed_array
 from rafter_kv.data.values.bucket import (
     IN_PLACE_BYTES_MAX,

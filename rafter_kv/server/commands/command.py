@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.command_spec import CommandSpec
 from rafter_kv.data.commands.declare import VARIES_IN_ORDER

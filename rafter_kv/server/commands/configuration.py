@@ -12,7 +12,8 @@ from rafter_core.features import (
     LEADER_ZONES_LEVEL,
     VECTOR_SIGNS_LEVEL,
 )
-from rafter_kv.costs import CHANGE_COST, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE

@@ -5,7 +5,8 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES

@@ -10,11 +10,12 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import Incremental, finish
 from rafter_kv.compilation import is_compiled
-from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.declare import EVERY_SHARD, VARIES
 from rafter_kv.resp.marked_values import Verbatim
-from rafter_kv.results import finish, wrong_arity
+from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import ADMIN, ANYTIME, FAST, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
 from rafter_kv.server.commands.modules import module_info

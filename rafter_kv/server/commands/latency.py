@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands

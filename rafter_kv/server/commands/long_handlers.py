@@ -16,8 +16,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 if TYPE_CHECKING:
-    from rafter_core.slices import Work
-    from rafter_kv.costs import Incremental
+    from rafter_core.slices import Incremental, Work
     from rafter_kv.server.commands.local_command import Handler
     from rafter_kv.server.front_end.front_end import ClientConnection
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.resp.reply_encoding import error_text

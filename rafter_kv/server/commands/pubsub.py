@@ -11,12 +11,13 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental, finish
+from rafter_kv.costs import pages_of
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.declare import EACH, ONE
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import encode_push
-from rafter_kv.results import finish, unfit_subcommand
+from rafter_kv.results import unfit_subcommand
 from rafter_kv.server.commands.local_command import server_commands
 from rafter_kv.server.commands.permissions import recheck
 from rafter_kv.server.front_end.client_memory import OVER_QUOTA

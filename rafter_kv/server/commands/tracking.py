@@ -9,10 +9,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE, Work
+from rafter_core.slices import finish as finish_work
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
-from rafter_kv.results import finish as finish_work
 from rafter_kv.server.commands.local_command import NO_SCRIPT, quoted, server_commands
 from rafter_kv.server.commands.long_handlers import reply_later
 from rafter_kv.server.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientTracking
@@ -22,7 +22,7 @@ from rafter_kv.server.front_end.client_memory import OVER_QUOTA
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from rafter_kv.costs import Incremental
+    from rafter_core.slices import Incremental
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.acl.user_list import Finish
     from rafter_kv.server.front_end.front_end import ClientConnection

@@ -12,9 +12,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import SETTINGS_LEVEL
+from rafter_core.slices import finish
 from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_commands import run_inline
-from rafter_kv.results import OK, CommandError, LongCommand, finish
+from rafter_kv.results import OK, CommandError, LongCommand
 from rafter_kv.server.commands.local_command import ADMIN, REGISTRY, quoted, server_commands
 from rafter_kv.server.commands.long_handlers import replicated_settings, reply_later
 from rafter_kv.server.commands.user_rules import (
@@ -32,8 +33,7 @@ from rafter_kv.server.front_end.monitoring.command_watch import LOAD_USERS, SAVE
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from rafter_core.slices import Work
-    from rafter_kv.costs import Incremental
+    from rafter_core.slices import Incremental, Work
     from rafter_kv.results import Result
     from rafter_kv.server.commands.command import Commands
     from rafter_kv.server.front_end.front_end import ClientConnection, ClientRegistry, FrontEnd

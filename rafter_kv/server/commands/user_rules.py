@@ -8,10 +8,9 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import freeing
-from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
+from rafter_core.slices import Incremental, finish, freeing
+from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.algorithms.patterns import compile_pattern
-from rafter_kv.results import finish
 from rafter_kv.server.commands.command import all_categories, categories_of, find
 from rafter_kv.server.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of, key_rule
 

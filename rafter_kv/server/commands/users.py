@@ -27,7 +27,7 @@ from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.server.front_end.monitoring.command_watch import FORGET_REFUSALS, REFUSALS
 
 if TYPE_CHECKING:
-    from rafter_kv.costs import Incremental
+    from rafter_core.slices import Incremental
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.front_end import ClientConnection
 

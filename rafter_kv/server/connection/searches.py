@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.protocol import BUILDING, CROWDED, INTERRUPTED, LOADING, OUTDATED
 from rafter_kv.results import CommandError, Result

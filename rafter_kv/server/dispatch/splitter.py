@@ -7,13 +7,13 @@ executes its subcommands atomically, and the connection is held until they are s
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import EVENTS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_core.slices import Slices, Work
+from rafter_core.slices import Incremental, Slices, Work
 from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
 from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.script_requests import RUN, is_logged
@@ -100,7 +100,7 @@ class Split:
 
 def splitting(
     spec: CommandSpec, command: list[bytes], group_by_slot: Sequence[int], level: int
-) -> Generator[int, None, Split]:
+) -> Incremental[Split]:
     """Split a command incrementally: by members if it has a `Division`, otherwise by keys."""
     if spec.division is not None:
         split = Split(spec.division.joining)
@@ -123,9 +123,7 @@ def _end_of_keys(spec: CommandSpec, command: list[bytes]) -> int:
     return len(command) + spec.last_key + 1
 
 
-def _by_members(
-    division: Division, command: list[bytes]
-) -> Generator[int, None, list[list[bytes]]]:
+def _by_members(division: Division, command: list[bytes]) -> Incremental[list[list[bytes]]]:
     """Return the parts of a large command; if it is wrong, one that fails in the same way."""
     first = division.first if division.find_first is None else division.find_first(command)
     step = division.step

@@ -17,8 +17,7 @@ from rafter_kv.server.front_end.overload.turns import Turns
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from rafter_core.slices import Slices
-    from rafter_kv.costs import Incremental
+    from rafter_core.slices import Incremental, Slices
     from rafter_kv.data.algorithms.patterns import Matcher
     from rafter_kv.results import Result
     from rafter_kv.server.front_end.caching.client_tracking import ClientTracking

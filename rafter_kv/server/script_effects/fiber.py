@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from time import thread_time
 from typing import Any, Final, TypeVar
 
 from greenlet import getcurrent, greenlet
 from mypy_extensions import mypyc_attr
 
-from rafter_core.slices import STEPS_PER_TURN, Slices, Work
+from rafter_core.slices import STEPS_PER_TURN, Incremental, Slices, Work
 from rafter_kv.costs import keeping_result
 from rafter_kv.data.machine.stopwatch import ticks_of
 
@@ -197,7 +197,7 @@ class Fiber:
         """Account for up to a millisecond of work in Lua."""
         self.spend(2 * STEPS_PER_TURN)
 
-    def finish(self, work: Generator[int, None, Value]) -> Value:
+    def finish(self, work: Incremental[Value]) -> Value:
         """Run incremental work to its end, with pauses."""
         results: list[Value] = []
         for cost in keeping_result(work, results):

@@ -19,7 +19,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.long_bytes import pack_array
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental, finish
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -59,7 +59,6 @@ from rafter_kv.results import (
     LongCommand,
     LongResult,
     Result,
-    finish,
     joining,
     word_at,
 )

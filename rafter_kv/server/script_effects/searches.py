@@ -15,7 +15,8 @@ from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 from rafter_core.features import SEARCH_PORTIONS_LEVEL
-from rafter_kv.costs import Incremental, keeping_result
+from rafter_core.slices import Incremental
+from rafter_kv.costs import keeping_result
 from rafter_kv.data.algorithms.patterns import literal_prefix
 from rafter_kv.data.commands.search import INDEX_POSITIONS
 from rafter_kv.data.lua_runtime.stopped import ScriptStopped

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
+from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data.commands.search import INDEX_POSITIONS
@@ -92,7 +93,7 @@ def plan(transaction: Transaction, table: SlotTable, level: int) -> Plan:
     return _completed(found, transaction, table, level)
 
 
-def planning(transaction: Transaction, table: SlotTable, level: int) -> Generator[int, None, Plan]:
+def planning(transaction: Transaction, table: SlotTable, level: int) -> Incremental[Plan]:
     """Like `plan`, but incremental."""
     found, steps = Plan(), transaction.steps
     for begin in range(0, len(steps), STEPS_PER_PAGE):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
+from rafter_core.slices import Incremental
 from rafter_kv.data.machine.steps import ONLY_KEY, keys_of
 from rafter_kv.data.state.databases import split_database, with_database
 from rafter_kv.results import Result
@@ -153,7 +154,7 @@ class DividedRequest(ReadRequest):
         self._commands: list[list[list[bytes]]] = []
         self._keys: list[list[bytes]] = []
 
-    def cutting(self) -> Generator[int, None, bool]:
+    def cutting(self) -> Incremental[bool]:
         """Make the pieces. Return False if a command may read keys that it does not name."""
         cost = 0
         for group, part in self.division.parts.items():

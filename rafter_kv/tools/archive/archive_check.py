@@ -14,9 +14,9 @@ from rafter_core.sessions.batch import (
     unpack_payload,
     unpacking_commands,
 )
+from rafter_core.slices import finish
 from rafter_kv.data.machine.effects import EFFECTS
 from rafter_kv.data.state.databases import split_database
-from rafter_kv.results import finish
 from rafter_kv.tools.archive.archive_chain import Link
 from rafter_kv.tools.archive.archive_file import (
     ArchiveReader,

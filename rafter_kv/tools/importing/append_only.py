@@ -16,6 +16,7 @@ from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from rafter_core.slices import finish
 from rafter_kv.data.bloom_shape import FULL
 from rafter_kv.data.commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data.commands.plain_values import keep_parts, plain_parts, plain_value
@@ -26,7 +27,7 @@ from rafter_kv.data.rdb.values import Value
 from rafter_kv.data.state.databases import DATABASE_NUMBERS, DATABASES, Databases
 from rafter_kv.data.values import collection
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.results import LongCommand, finish, is_error
+from rafter_kv.results import LongCommand, is_error
 from rafter_kv.tools.importing.propagated import (
     drops_documents,
     is_about_indexes,

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.machine.growth import Allowance
 from rafter_kv.data.machine.growth_bound import SMALL_BYTES, SMALL_REPLY_BYTES, GrowthBound

@@ -26,13 +26,13 @@ locked, so that routers get keepalives and leases expire even in a group that sl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
 from rafter_core.features import DETAILED_REPORTS_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch, blob_of
-from rafter_core.slices import Slices
+from rafter_core.slices import Incremental, Slices
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import names_with
 from rafter_kv.data.machine.admission import measured_positions
@@ -231,7 +231,7 @@ class ScriptService(ScriptHooks):
             results.append(fiber.finish(in_parts(evaluator.execute(database, command))))
             evaluator.overlay.close()
 
-        def finish() -> Generator[int, None, Result]:
+        def finish() -> Incremental[Result]:
             yield from fiber.rest()
             return results[0]
 

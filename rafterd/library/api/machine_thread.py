@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
-from rafter_core.slices import WAITING
+from rafter_core.slices import WAITING, Incremental
 from rafter_core.state_machine import Update
 from rafterd.library.api.machine_image import Write
 from rafterd.library.api.session_machine import SessionMachine
@@ -69,7 +69,7 @@ class ThreadedMachine(SessionMachine):
         """Apply nothing at once, so that the replica calls `update_in_slices`."""
         return []
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+    def update_in_slices(self, update: Update) -> Incremental[object]:
         """Apply one entry."""
         applying = self._call(partial(super().update, [update]))
         applying.add_done_callback(lambda _: self.wake())

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from typing import Any
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_core.state_machine import Update
 from rafterd.library.api.session_machine import MachineError, SessionMachine
 
@@ -13,7 +12,7 @@ from rafterd.library.api.session_machine import MachineError, SessionMachine
 class SteppedMachine(SessionMachine):
     """Adapts a machine whose generator `apply_in_steps` does as `apply`."""
 
-    _paused: Generator[int, None, object] | MachineError | None = None
+    _paused: Incremental[object] | MachineError | None = None
 
     def update(self, updates: list[Update]) -> list[object]:
         """Apply entries until one pauses. The replica then calls `update_in_slices` for it."""
@@ -32,14 +31,14 @@ class SteppedMachine(SessionMachine):
             break
         return results
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+    def update_in_slices(self, update: Update) -> Incremental[object]:
         """Apply one entry, or the rest of it."""
         paused, self._paused = self._paused, None
         if isinstance(paused, MachineError):
             raise paused
         return (yield from paused or self._steps(update))
 
-    def _steps(self, update: Update) -> Generator[int, None, object]:
+    def _steps(self, update: Update) -> Incremental[object]:
         outcomes, commands, places = self._admit(update)
         if commands:
             machine: Any = self.machine

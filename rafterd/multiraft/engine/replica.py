@@ -2,7 +2,7 @@
 
 import logging
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
 from mypy_extensions import mypyc_attr
@@ -22,7 +22,7 @@ from rafter_core.conf_change import decode
 from rafter_core.entries import new_tuple, payloads_bytes
 from rafter_core.log_event import LogEvent
 from rafter_core.newer_data import is_newer_data
-from rafter_core.slices import STEPS_PER_SLICE, WAITING, Work
+from rafter_core.slices import STEPS_PER_SLICE, WAITING, Incremental, Work
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafterd.multiraft.counters import GroupCounter, GroupState
@@ -58,7 +58,7 @@ class Proposal:
         """Run right before the entry is applied here."""
         raise NotImplementedError
 
-    def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
+    def accompany(self, work: Incremental[Any]) -> Incremental[Any]:
         """Do the work of applying the entry, if that runs incrementally, and return its result."""
         return work
 
@@ -581,7 +581,7 @@ class Replica:
         # An optional method of state machines: like `update`, but it yields after each slice. It
         # also applies the rest of an entry within which `update` has stopped: that has returned
         # fewer results than there were entries.
-        update_in_slices: Callable[[Update], Generator[int, None, object]] | None
+        update_in_slices: Callable[[Update], Incremental[object]] | None
         update_in_slices = getattr(self.machine, "update_in_slices", None)
         if update_in_slices is None:
             result = self.machine.update([update])[0]

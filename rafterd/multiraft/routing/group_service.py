@@ -31,7 +31,7 @@ of the queue while its chunks are proposed, one in each round.
 """
 
 from collections import deque
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 from typing import Any, Final, final
 
 from mypy_extensions import mypyc_attr
@@ -47,6 +47,7 @@ from rafter_core.sessions.batch import (
 )
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import EVICTIONS_PER_UPDATE_MAX, BatchStatus
+from rafter_core.slices import Incremental
 from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import pack_item
 from rafterd.multiraft.counters import Counter, GroupCounter
@@ -181,7 +182,7 @@ class ProposedEntry(Proposal):
             self.before = []
             self.service.read(before)
 
-    def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
+    def accompany(self, work: Incremental[Any]) -> Incremental[Any]:
         """Notify the routers that their writes are being executed."""
         return self.service.with_keepalives(work, self.writes)
 
@@ -609,8 +610,8 @@ class GroupService(ReplicaListener):
             self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
 
     def with_keepalives(
-        self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
-    ) -> Generator[int, None, Any]:
+        self, work: Incremental[Any], requests: list[Request], start: int = 0
+    ) -> Incremental[Any]:
         """Run long work and return its result, sending its routers empty reply pages meanwhile.
 
         That keeps them from timing out or resending the request.

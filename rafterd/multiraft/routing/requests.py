@@ -14,13 +14,13 @@ This module owns their wire format, and keeps no state. Invariants:
 - The items of a divided reply cover its results in order, and only the final one can be `is_last`.
 """
 
-from collections.abc import Generator
 from enum import IntEnum
 from typing import Any, Final, final
 
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.batch import Batch, BatchError, CommandRules, read_batch_incrementally
+from rafter_core.slices import Incremental
 from rafter_transport.payload import PayloadError, pack_item
 from rafterd.multiraft.placement import node_of
 
@@ -312,7 +312,7 @@ def decode_incrementally(
     item: Any,  # noqa: ANN401 - from the wire
     origin: tuple[int, int],
     rules: CommandRules,
-) -> Generator[int, None, Request]:
+) -> Incremental[Request]:
     """Like `decode_request`, but incremental."""
     try:
         batch = yield from read_batch_incrementally(_batch_fields(item), rules)

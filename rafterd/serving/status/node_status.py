@@ -7,7 +7,7 @@ port may be closed.
 """
 
 import time
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -16,7 +16,7 @@ import msgspec
 
 from rafter_core.features import STATUS_RELAY_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_core.slices import Slices, Work
+from rafter_core.slices import Incremental, Slices, Work
 from rafter_kv.replica_placement.quorum_risks import Redundancy
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.registry import Registry
@@ -131,17 +131,17 @@ class StatusGatherer:
         self.shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
         self._is_publishing = False
 
-    def _status(self, reports: Answers) -> Generator[int, None, dict[bytes, Any]]:
+    def _status(self, reports: Answers) -> Incremental[dict[bytes, Any]]:
         reply = yield from status_reply(
             self.config, self.registry, self.cluster_map, self.places, reports, self.shared
         )
         return reply | {b"archives": self.archives(), b"lineage": self.lineage().encode()}
 
-    def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
+    def _redundancy(self, reports: Answers) -> Incremental[Redundancy]:
         voters = self.shared.system_voters
         return redundancy_of(self.registry, self.cluster_map, self.places, reports, voters)
 
-    def judge(self, reports: Answers) -> Generator[int, None, tuple[Redundancy, list[Verdict]]]:
+    def judge(self, reports: Answers) -> Incremental[tuple[Redundancy, list[Verdict]]]:
         """Return the replicas that the map plans, and the usable ones."""
         redundancy = yield from self._redundancy(reports)
         rows = yield from replica_rows(reports)

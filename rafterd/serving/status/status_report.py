@@ -6,13 +6,14 @@ Earlier versions neither send nor use a row for group 0.
 """
 
 from collections import Counter as Counts
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Protocol
 
 from msgspec import Meta
 
 from rafter_core import NO_NODE
 from rafter_core.features import FEATURE_LEVEL
+from rafter_core.slices import Incremental
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas, fatal_failures
 from rafter_kv.replica_placement.room import Space
 from rafter_kv.slot_table import SlotTable
@@ -162,7 +163,7 @@ def local_report(shared: SharedState) -> list[Any]:
     return [__version__, shards, groups, FEATURE_LEVEL, int(condition), expiry, held]
 
 
-def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[int, _Rows]]:
+def replica_rows(reports: Mapping[int, list[Any]]) -> Incremental[dict[int, _Rows]]:
     """Return the fields of each replica, by group and node."""
     replicas: dict[int, _Rows] = {}
     for node, report in reports.items():
@@ -172,7 +173,7 @@ def replica_rows(reports: Mapping[int, list[Any]]) -> Generator[int, None, dict[
     return replicas
 
 
-def usage_of(reports: Mapping[int, list[Any]]) -> Generator[int, None, Usage]:
+def usage_of(reports: Mapping[int, list[Any]]) -> Incremental[Usage]:
     """Return the space of the nodes, and the size of each group's most complete replica."""
     sizes, holders = {}, {}
     for group, rows in (yield from replica_rows(reports)).items():
@@ -192,7 +193,7 @@ def _space(report: list[Any] | None) -> Space:
 
 def judge_groups(
     redundancy: Redundancy, reports: Mapping[int, list[Any]], rows: Mapping[int, _Rows]
-) -> Generator[int, None, list[Verdict]]:
+) -> Incremental[list[Verdict]]:
     """Find the usable replicas of each group, from group 0 on."""
     up = {node for node, report in reports.items() if not _sickness(report)}
     full = {
@@ -214,7 +215,7 @@ def status_reply(
     places: Places,
     reports: Mapping[int, list[Any]],
     shared: SharedState,
-) -> Generator[int, None, dict[bytes, Any]]:
+) -> Incremental[dict[bytes, Any]]:
     """Build the reply to RAFTER.STATUS incrementally: see `rafter_core.slices`.
 
     A node without a report is listed as unreachable.
@@ -282,7 +283,7 @@ def redundancy_of(
     places: Places,
     reports: Mapping[int, list[Any]],
     system_voters: Sequence[int],
-) -> Generator[int, None, Redundancy]:
+) -> Incremental[Redundancy]:
     """Find the healthy replicas incrementally. Invited nodes are not members yet.
 
     `system_voters` is empty if the voters of the system group are unknown.
@@ -313,7 +314,7 @@ def redundancy_of(
 
 def _critical(
     verdicts: Sequence[Verdict], places: Places, up: set[int]
-) -> Generator[int, None, tuple[list[int], list[str]]]:
+) -> Incremental[tuple[list[int], list[str]]]:
     """Return the nodes and zones that a quorum needs. Earlier versions do not report voters."""
     groups = [each.usable for each in verdicts]
     exact = {each.group for each in groups if each.is_exact}
@@ -354,7 +355,7 @@ def voters_of(
     ]
 
 
-def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:
+def _count_replicas(places: Places) -> Incremental[Counts[int]]:
     """Count the data groups that are assigned to each node."""
     counts = Counts[int]()
     for group in range(1, places.count + 1):
@@ -395,7 +396,7 @@ def _group_rows(
     replicas: Mapping[int, _Rows],
     verdicts: Sequence[Verdict],
     shared: SharedState,
-) -> Generator[int, None, list[dict[bytes, Any]]]:
+) -> Incremental[list[dict[bytes, Any]]]:
     moving = {item.group for item in places.unsettled}
     rows = []
     slots: dict[int, list[str]] = {}

@@ -7,7 +7,12 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 from rafter_core.state_machine import Update
-from rafter_kv.results import LongResult, finish
+from rafter_kv.results import LongResult
+
+try:
+    from rafter_core.slices import finish
+except ImportError:  # in an earlier release
+    from rafter_kv.results import finish  # type: ignore[attr-defined]
 
 if TYPE_CHECKING or find_spec("rafter_kv.data"):
     from rafter_kv.data.machine.machine import KeyValueMachine

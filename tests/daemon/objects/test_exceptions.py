@@ -12,6 +12,7 @@ from typing import ClassVar
 
 import pytest
 
+from rafter_core.slices import finish
 from rafterd import GroupError, OutcomeUnknown
 from rafterd.objects import command, copies, now, proxy, query, replicated, timer, undo, wake_at
 from rafterd.objects.machine import TICK
@@ -170,11 +171,11 @@ def test_a_comparison_finds_any_one_record_that_differs():
 
 def test_commands_continue_while_a_state_is_hashed():
     call = large_bank(3000)
-    digest, work = call.machine.digest(), copies.complete(call.machine.freeze_for_digest())
+    digest, work = call.machine.digest(), finish(call.machine.freeze_for_digest())
     for _ in range(50):
         next(work)
         call(Bank.deposit, "2999")
-    assert copies.complete(work) == digest
+    assert finish(work) == digest
 
 
 def test_an_undo_copies_a_flat_container_in_one_step(monkeypatch):

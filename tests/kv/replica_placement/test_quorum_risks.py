@@ -1,7 +1,7 @@
 """Administrative commands that may cost a quorum."""
 
+from rafter_core.slices import finish
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas, fatal_failures
-from rafter_kv.results import finish
 
 
 def cluster(count: int, *down: int, damaged: int = 0) -> Redundancy:

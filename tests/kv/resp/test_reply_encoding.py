@@ -5,6 +5,7 @@ import hiredis
 import pytest
 
 from rafter_core.sessions.session import kept_bytes
+from rafter_core.slices import finish
 from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
 from rafter_kv.resp.reply_encoding import (
     CHUNK_BYTES,
@@ -15,17 +16,7 @@ from rafter_kv.resp.reply_encoding import (
     error_text,
     held_bytes,
 )
-from rafter_kv.results import (
-    BY_KEY,
-    MAP,
-    NO_ARRAY,
-    NUMBER,
-    PAIRS,
-    SET,
-    PagedArray,
-    array_of,
-    finish,
-)
+from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, PAIRS, SET, PagedArray, array_of
 
 
 @pytest.mark.parametrize(

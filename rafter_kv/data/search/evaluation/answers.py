@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.evaluation.highlighting import Highlighter
 from rafter_kv.data.search.evaluation.loading import Loader
 from rafter_kv.data.search.evaluation.matching import Matcher, bounded

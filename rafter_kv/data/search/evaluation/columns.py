@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.evaluation.loading import Loader
 from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.index import Index

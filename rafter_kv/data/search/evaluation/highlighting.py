@@ -7,7 +7,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.search.contents import Loaded
 from rafter_kv.data.search.evaluation.matching import Matcher
 from rafter_kv.data.search.indexing.word_columns import TextColumn

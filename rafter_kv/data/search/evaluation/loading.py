@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.json.nodes import root_of
 from rafter_kv.data.search.contents import (
     ROOT,

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn

@@ -8,7 +8,8 @@ from typing import Any, Final
 
 import numpy as np
 
-from rafter_kv.costs import BYTES_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.search.contents import Loaded
 from rafter_kv.data.search.evaluation.columns import Columns
 from rafter_kv.data.search.evaluation.highlighting import Highlighter

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import numpy as np
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.contents import content_at, loading
 from rafter_kv.data.search.evaluation.views import View
 from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap, cost_of

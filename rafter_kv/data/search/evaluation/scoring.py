@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.evaluation.matching import Matcher
 from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap, cost_of, spans_of
 from rafter_kv.data.search.indexing.history import Change

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TypeAlias
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.search.evaluation.answers import Search
 from rafter_kv.data.search.evaluation.details import details_of
 from rafter_kv.data.search.evaluation.views import View, views_of

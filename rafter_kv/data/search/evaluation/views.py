@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.search.indexing.follower import Follower, indexing
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.state.keyspace import KeySpace

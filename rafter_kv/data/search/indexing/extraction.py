@@ -9,7 +9,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import numpy as np
 
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import Incremental, finish
+from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.json.nodes import (
     BOOLEAN,
     NULL,
@@ -30,7 +31,7 @@ from rafter_kv.data.search.language.schema import Field, Kind, Schema, VectorFor
 from rafter_kv.data.search.language.tokens import folded, splitting, words_of
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 
 VALUES_MAX: Final = 8192
 """The values of one field of a document. For vectors, the limit is on all their elements."""

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any, Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.failures import PAUSE_SECONDS_MAX, IndexFailure, describe
 from rafter_kv.data.search.indexing.extraction import Extract, Extractor, Text
 from rafter_kv.data.search.indexing.history import Change, History

@@ -9,8 +9,7 @@ from typing import Final, TypeAlias
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
 from rafter_kv.data.search.indexing.arrays import as_array, as_bitmap, grown
 from rafter_kv.data.search.indexing.extraction import Extract
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn, RowColumn

@@ -10,7 +10,7 @@ from typing import Any, Final
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.indexing.arrays import (
     SPAN,
     Array,

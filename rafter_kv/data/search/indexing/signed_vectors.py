@@ -12,7 +12,7 @@ import numpy as np
 from numpy.random import default_rng
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap, cost_of
 from rafter_kv.data.search.indexing.signs import DIRECTIONS, ROW_BYTES, SignBlock, directions_from
 from rafter_kv.data.search.indexing.vectors import VectorColumn, norms_of

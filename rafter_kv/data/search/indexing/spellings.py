@@ -7,7 +7,8 @@ from typing import Final
 
 import numpy as np
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.search.indexing.arrays import Array
 
 _LETTERS_MAX: Final = 64 + 3

@@ -13,8 +13,7 @@ from typing import Any, Final
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.search.indexing.arrays import (
     Array,
     as_array,

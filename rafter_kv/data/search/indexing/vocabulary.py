@@ -9,7 +9,8 @@ from typing import Any, Final
 import Stemmer
 from pyroaring import BitMap
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.patterns import parse_pattern
 from rafter_kv.data.search.indexing.spellings import Spellings
 from rafter_kv.data.search.language.arguments import error, shown

@@ -11,7 +11,8 @@ from typing import Final
 import numpy as np
 from pyroaring import BitMap
 
-from rafter_kv.costs import BYTES_PER_STEP, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP, pages_of
 from rafter_kv.data.search.indexing.arrays import Array, as_array, cost_of
 from rafter_kv.data.search.indexing.extraction import Text
 from rafter_kv.data.search.indexing.vocabulary import GAP, Vocabulary

@@ -14,7 +14,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, TypeAlias
 
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.search.language.arguments import (
     Reader,
     count_of,

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
 from typing import Final
 
-from rafter_kv.costs import COMPARED_PER_STEP, Incremental
+from rafter_core.slices import Incremental
+from rafter_kv.costs import COMPARED_PER_STEP
 
 SEPARATORS: Final = b" \t\n\r\v\f,./(){}[]:;~!@#$%^&*-=+|'`\"<>?"
 WORD: Final = rb"(?:[^\\%b]++|\\.)++" % re.escape(SEPARATORS)

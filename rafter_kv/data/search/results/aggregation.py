@@ -10,7 +10,8 @@ from collections.abc import Iterable, Sequence
 from itertools import product
 from typing import Final, cast
 
-from rafter_kv.costs import BYTES_PER_STEP, Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import BYTES_PER_STEP, pages_of
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.steps import SCORE, Apply, Filter, Group, Limit, Sort, Step

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Any, Final
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.schema import FLAGS, Field, Kind, Schema, schema_of
 from rafter_kv.data.search.parts import Details, Failure, Summary, check_size, decode
 from rafter_kv.data.state.kinds.indexes import DEFINITION_FIELD

@@ -9,7 +9,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import Final
 
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.search.language.request import TANH, Request
 from rafter_kv.data.search.parts import Hit, Part, check_size
 from rafter_kv.data.values.long_sort import Selection

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from xxhash import xxh3_64_intdigest
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.steps import Order, Reducer
 from rafter_kv.data.search.language.values import Row, Value, maybe_number, rank_of, size_of

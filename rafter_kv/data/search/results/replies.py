@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.costs import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.values import Row, Value, number_text
 from rafter_kv.data.search.parts import Hit, Part, check_size

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from rafter_core.sessions.batch import Batch
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -23,7 +24,7 @@ from rafter_kv.data.script_requests import CLOSE, CROSS_GROUP, RUN
 from rafter_kv.data.state.databases import with_database
 from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.results import finish, is_error
+from rafter_kv.results import is_error
 from tests.daemon.interleaved_bench import InterleavedBench
 from tests.daemon.script_bench import NOW_MS, ScriptBench, script
 from tests.kv.command_templates import (

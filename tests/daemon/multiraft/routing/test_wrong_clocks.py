@@ -7,7 +7,8 @@ from collections import deque
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.results import Result, finish
+from rafter_core.slices import finish
+from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from rafter_core.features import FEATURE_LEVEL
+from rafter_core.slices import finish
 from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
-from rafter_kv.results import finish
 from rafter_transport import NodeInfo, Registry
 from rafterd.cluster_map.layout import Layout, NodePlan, Placement
 from rafterd.cluster_map.places import Places

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.client.cluster_status import ClusterStatus, parse_status
-from rafter_kv.results import finish
 from rafter_kv.tools.cli.diagnosis import diagnose, problems_of
 from rafter_kv.tools.cli.quorum import groups_that_need, groups_without_quorum, survival_text
 from rafter_transport.registry import Registry

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.geo import NUMBERS_MAX, smallest
-from rafter_kv.results import finish
 
 
 @pytest.mark.parametrize("size", [1, 6, 7, 8, 41, NUMBERS_MAX])

@@ -5,12 +5,13 @@ from typing import Any
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.results import NO_ARRAY, finish
+from rafter_kv.results import NO_ARRAY
 
 
 class Group:

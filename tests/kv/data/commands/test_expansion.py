@@ -6,10 +6,11 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.session import NOT_KEPT, BatchStatus
+from rafter_core.slices import finish
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.values import StreamData, StreamEntry
 from rafter_kv.data.types.streams import keep_stream
-from rafter_kv.results import OK, CommandError, finish
+from rafter_kv.results import OK, CommandError
 from tests.kv.data.machine.budgets import MEBIBYTE, apply, entry, results_of
 
 

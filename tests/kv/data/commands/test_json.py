@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.session import kept_bytes
+from rafter_core.slices import finish
 from rafter_kv.data.json.parser import TOO_DEEP, TOO_LARGE
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import EITHER, OK, WRONG_TYPE, LongCommand, PagedArray, finish
+from rafter_kv.results import EITHER, OK, WRONG_TYPE, LongCommand, PagedArray
 from tests.kv.data.json.kit import Documents, random_value, text_of
 from tests.kv.data.slot_transfer.kit import Group
 from tests.kv.server.transactions.kit import connected, script

@@ -14,20 +14,14 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.sessions.session import BatchStatus, kept_bytes
-from rafter_core.slices import STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_TURN, finish
 from rafter_core.state_machine import Update
 from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.commands.plain_values import keep_parts
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.rdb.payload import load_in_slices
-from rafter_kv.results import (
-    PAGE_VALUES,
-    LongCommand,
-    LongResult,
-    PagedArray,
-    finish,
-)
+from rafter_kv.results import PAGE_VALUES, LongCommand, LongResult, PagedArray
 from tests.kv.data.commands.large_values import (
     MEMBERS,
     NUMBERS,

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
@@ -19,7 +20,6 @@ from rafter_kv.results import (
     LongCommand,
     PagedArray,
     Result,
-    finish,
 )
 
 COUNT = 9001

@@ -2,9 +2,10 @@ from typing import Any
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, CommandError, finish
+from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, CommandError
 
 
 def table_of(count: int) -> Table:

@@ -1,9 +1,10 @@
 import pytest
 
 from rafter_core.sessions.batch import Batch
+from rafter_core.slices import finish
 from rafter_kv.data.lua_runtime.functions import Functions
 from rafter_kv.data.state.scripts import ScriptStore
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.slot_transfer.kit import Group
 

@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.plain_values import keep_parts, plain_value
 from rafter_kv.data.rdb.values import HashData, ListData, SetData, SortedSetData, Value
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.results import finish
 from tests.kv.data.rdb.redis_values import comparable
 
 MANY = [b"%d" % number for number in range(5000)]

@@ -1,5 +1,6 @@
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.sorted_set_keys import (
     gather,
     range_reply,
@@ -9,7 +10,7 @@ from rafter_kv.data.commands.sorted_set_keys import (
 )
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError, finish
+from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError
 
 
 def test_a_stored_result_replaces_the_value_and_its_deadline() -> None:

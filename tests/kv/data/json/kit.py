@@ -4,13 +4,14 @@ import json
 import random
 from typing import Any
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.json.parser import Parser, canonical
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import select
 from rafter_kv.data.json.scanning import DEPTH_MAX
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import CommandError, LongResult, Result, finish
+from rafter_kv.results import CommandError, LongResult, Result
 
 BYTES_MAX = 64 << 20
 NAMES = ("a", "b", "c", "é", ",", '"a":', "\\", "")

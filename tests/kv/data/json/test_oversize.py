@@ -2,12 +2,13 @@ import random
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.json import oversize
 from rafter_kv.data.json.nodes import ARRAY, OBJECT, STRING
 from rafter_kv.data.json.parser import TOO_LARGE
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.state.databases import Databases
-from rafter_kv.results import CommandError, LongCommand, finish
+from rafter_kv.results import CommandError, LongCommand
 from tests.kv.data.json.kit import Documents, random_value, selected, text_of
 
 

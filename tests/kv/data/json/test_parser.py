@@ -6,9 +6,10 @@ import struct
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.json import shortcut
 from rafter_kv.data.json.parser import TOO_DEEP, TOO_LARGE, canonical
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 from tests.kv.data.json.kit import parsed, parsed_by_tokens, random_value
 from tests.support.scale import scaled
 

@@ -6,9 +6,10 @@ import random
 import jsonpath_rfc9535
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import Evaluation
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 from tests.kv.data.json.kit import NAMES, random_value, selected, text_of
 from tests.support.scale import scaled
 

@@ -4,11 +4,12 @@ import re
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.json.budget import Budget
 from rafter_kv.data.json.nodes import root_of
 from rafter_kv.data.json.regex_search import Search
 from rafter_kv.data.json.regex_syntax import compile_regex
-from rafter_kv.results import CommandError, finish
+from rafter_kv.results import CommandError
 from tests.kv.data.json.kit import selected, text_of
 from tests.support.scale import scaled
 

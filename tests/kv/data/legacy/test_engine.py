@@ -5,6 +5,7 @@ from collections.abc import Generator
 import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.legacy import engine
 from rafter_kv.data.legacy.long_run import SLICE_STEPS
@@ -13,7 +14,7 @@ from rafter_kv.data.machine.batch_rules import without_growth
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.scripts import script_name
-from rafter_kv.results import PAGE_VALUES, finish
+from rafter_kv.results import PAGE_VALUES
 from rafter_kv.slots import slot_of
 from tests.kv.data.commands.large_values import Replica
 from tests.kv.data.lua_runtime.kit import NOW_MS, Group, error

@@ -3,9 +3,9 @@
 import pytest
 
 from rafter_core.sessions.batch import Batch
+from rafter_core.slices import finish
 from rafter_kv.data.legacy import redis_library
 from rafter_kv.data.machine.batch_rules import without_growth
-from rafter_kv.results import finish
 from tests.kv.data.lua_runtime.kit import Group
 
 

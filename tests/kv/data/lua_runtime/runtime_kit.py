@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import (
     Program,
@@ -13,11 +14,7 @@ from rafter_kv.data.lua_runtime.runtime import (
 from rafter_kv.data.machine.effects import replay
 from rafter_kv.data.script_requests import RUN
 from rafter_kv.data.state.databases import DATABASE_PREFIXES, Databases
-from rafter_kv.results import (
-    LongResult,
-    Result,
-    finish,
-)
+from rafter_kv.results import LongResult, Result
 from rafter_kv.server.script_effects.evaluator import Evaluator
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import AppliedState, Overlay

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.admission import needs_check
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER
-from rafter_kv.results import finish
 
 MEBIBYTE = b"x" * (1 << 20)
 LAST_BIT = (128 << 20) - 1

@@ -18,6 +18,7 @@ from rafter_core.sessions.batch import (
     unpack_commands,
     unpack_payload,
 )
+from rafter_core.slices import finish as completed
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.batch_rules import KV_RULES, REFUSED, without_growth
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
@@ -30,7 +31,6 @@ from rafter_kv.data.machine.steps import (
     WATCH,
 )
 from rafter_kv.results import OUT_OF_MEMORY
-from rafter_kv.results import finish as completed
 from rafter_transport.payload import pack_item, unpack
 
 SET = [b"SET", b"k", b"v"]

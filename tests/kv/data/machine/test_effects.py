@@ -1,15 +1,10 @@
 """Replicas apply the effects of scripts. `test_overlay.py` replays random ones."""
 
 from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_trailer
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.effects import locked_keys, pack_effects, replay, time_of
-from rafter_kv.results import (
-    OK,
-    Arguments,
-    LongResult,
-    Result,
-    finish,
-)
+from rafter_kv.results import OK, Arguments, LongResult, Result
 from tests.kv.server.script_effects.kit import NOW_MS, State
 
 

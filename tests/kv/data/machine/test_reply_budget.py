@@ -4,9 +4,9 @@ from itertools import product
 from typing import Any
 
 from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.slices import finish
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import REPLY_DROPPED, KeyValueMachine
-from rafter_kv.results import finish
 
 MEBIBYTE = b"x" * (1 << 20)
 

@@ -6,12 +6,12 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, BatchError, pack_payload
 from rafter_core.slices import Work
+from rafter_core.slices import finish as completed
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.batch_rules import REFUSED, check_commands, without_growth
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.data.machine.steps import ABORTED, TOGETHER, UNKNOWN, keys_of, step_of
 from rafter_kv.results import OK, Result
-from rafter_kv.results import finish as completed
 
 
 class Group:

@@ -2,11 +2,11 @@ from pathlib import Path
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.expiring_hashes import valkey_fields
 from rafter_kv.data.rdb.payload import dump, dump_in_slices, level_of, load, load_in_slices
 from rafter_kv.data.rdb.values import HashData
-from rafter_kv.results import finish
 from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.rdb.redis_values import ask
 from tests.support.redis_server import running_redis

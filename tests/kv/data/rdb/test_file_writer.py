@@ -2,10 +2,10 @@ from pathlib import Path
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.file_writer import RdbWriter
 from rafter_kv.data.rdb.payload import load_in_slices
-from rafter_kv.results import finish
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import LATER, LIBRARY, contents, play
 from tests.kv.data.rdb.redis_values import ask

@@ -5,6 +5,7 @@ import struct
 import lzf
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.machine.effects import begin_command
 from rafter_kv.data.rdb.errors import RdbError
@@ -15,7 +16,7 @@ from rafter_kv.data.rdb.primitives import write_length
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import SetData, StreamData, StreamEntry
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import OK, LongResult, finish
+from rafter_kv.results import OK, LongResult
 from tests.kv.data.machine.budgets import refusals
 from tests.kv.data.rdb import old_forms
 from tests.kv.data.rdb.kit import compressed, listpack, sealed

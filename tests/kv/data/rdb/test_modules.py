@@ -5,6 +5,7 @@ import io
 import pytest
 
 from rafter_core.features import FEATURE_LEVEL, JSON_LEVEL
+from rafter_core.slices import finish
 from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.rdb.file_reader import (
@@ -20,7 +21,7 @@ from rafter_kv.data.rdb.inflation import glance_at
 from rafter_kv.data.rdb.modules import module_id
 from rafter_kv.data.rdb.payload import dump, dump_in_slices
 from rafter_kv.data.rdb.values import JsonData
-from rafter_kv.results import OK, Result, finish
+from rafter_kv.results import OK, Result
 from tests.kv.data.rdb.kit import compressed, rdb_file, sealed
 from tests.kv.data.rdb.old_forms import string
 from tests.kv.data.slot_transfer.kit import Group

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.errors import FooterError, RdbError
 from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump, dump_in_slices, load
 from rafter_kv.data.rdb.primitives import write_length
@@ -26,7 +27,6 @@ from rafter_kv.data.rdb.values import (
     StreamEntry,
     Value,
 )
-from rafter_kv.results import finish
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.kit import SETTINGS, sealed
 from tests.support.redis_server import running_redis

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.payload import dump, dump_stream_in_slices, load
 from rafter_kv.data.rdb.values import Consumer, ConsumerGroup, PendingEntry, StreamData, StreamEntry
-from rafter_kv.results import finish
 
 ENTRIES = [StreamEntry((at, 0), [b"field", b"%d" % at * (at % 90)]) for at in range(1, 1000)]
 PENDING = [PendingEntry((at, 0), b"ab"[at % 2 : at % 2 + 1], 7 * at, at) for at in range(1, 500)]

@@ -8,15 +8,14 @@ from typing import Any
 
 import hiredis
 
-from rafter_core.slices import Slices
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental, Slices, finish
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.search.coordination import Groups, searching
 from rafter_kv.data.search.index_set import followers_of
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.search.resources import IndexEnvironment
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import CommandError, LongCommand, Result, finish
+from rafter_kv.results import CommandError, LongCommand, Result
 from rafter_kv.slots import slot_of
 from tests.kv.data.slot_transfer.kit import Group
 

@@ -1,10 +1,10 @@
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search import serving
 from rafter_kv.data.search.coordination import searching
 from rafter_kv.data.search.index_set import index_set_of
 from rafter_kv.data.search.protocol import BUILDING
-from rafter_kv.results import finish
 from tests.kv.data.search.kit import Shard, Store, as_client_sees, indexed, words_of
 
 

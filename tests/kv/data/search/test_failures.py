@@ -2,12 +2,12 @@
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.indexing.follower import EVICTION_SECONDS
 from rafter_kv.data.search.indexing.row_columns import NumericColumn
 from rafter_kv.data.search.protocol import BUILDING
 from rafter_kv.data.state.key_usage import UsageRules
 from rafter_kv.data.state.victims import Victims
-from rafter_kv.results import finish
 from tests.kv.data.search.kit import Shard, Store
 
 COUNT, VECTOR_BYTES = 300, 8192

@@ -1,9 +1,9 @@
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import select
 from rafter_kv.data.search.json_fields import SPLIT_BYTES_MAX, JsonFields, selecting
-from rafter_kv.results import finish
 
 PATHS = (
     rb"""$ a .a.b $.a.b.c $.a $.a[*] $.a[-1].b $.a..b $..b $.* $["a","n"] $["q\"\n"] $["\u00e9"] """

@@ -9,7 +9,8 @@ import os, sys
 import rafterd.shard.main
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafter_kv.data.values.kernels import KERNELS
-from rafter_kv.results import CommandError, finish
+from rafter_core.slices import finish
+from rafter_kv.results import CommandError
 from tests.kv.data.slot_transfer.kit import Group
 
 group = Group()

@@ -2,10 +2,10 @@
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search import portions
 from rafter_kv.data.search.index_set import followers_of, index_set_of
 from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
-from rafter_kv.results import finish
 from tests.kv.data.search.kit import Shard, Store, indexed, words_of
 from tests.kv.data.slot_transfer.kit import HALF, Move
 

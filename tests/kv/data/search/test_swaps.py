@@ -1,6 +1,6 @@
 """Searches over several groups while SWAPDB exchanges two databases with the same index."""
 
-from rafter_kv.costs import Incremental
+from rafter_core.slices import Incremental
 from rafter_kv.data.search.protocol import ANSWER, OUTDATED
 from rafter_kv.results import Result
 from tests.kv.data.search.kit import Store, words_of

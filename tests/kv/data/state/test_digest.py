@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of
-from rafter_kv.results import finish
 from tests.kv.data.slot_transfer.kit import Group
 
 CONTENT = (

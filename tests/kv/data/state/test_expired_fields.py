@@ -3,11 +3,11 @@ from typing import Any
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.state.digest import StateDigest
 from rafter_kv.data.state.event_sink import EventSink
 from rafter_kv.data.state.expired_fields import FIELDS_PER_ENTRY_MAX
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.results import finish
 from tests.kv.data.slot_transfer.kit import Group, Move
 from tests.kv.data.state.kit import stored_values
 

@@ -8,17 +8,9 @@ import msgpack
 import pytest
 
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX, Sessions, kept_bytes
-from rafter_core.slices import freeing
+from rafter_core.slices import finish, freeing
 from rafter_kv.data.state.image_frames import CHUNK_BYTES, bodies_in, body_of, chunks_of, unpacked
-from rafter_kv.results import (
-    BY_KEY,
-    MAP,
-    PAGE_VALUES,
-    SET,
-    PagedArray,
-    finish,
-    in_parts,
-)
+from rafter_kv.results import BY_KEY, MAP, PAGE_VALUES, SET, PagedArray, in_parts
 
 MEMBERS = [b"member %d" % number for number in range(50_000)]
 LONG_RESULTS = [

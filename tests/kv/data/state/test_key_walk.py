@@ -2,10 +2,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, finish
 from rafter_kv.data.state.key_walk import ScanPage, scan_keys
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import finish
 from rafter_kv.slots import POSITION_BITS
 from tests.kv.data.state.kit import filled, keys_of
 

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.slices import finish
 from rafter_kv.data.commands.hashes import hset
 from rafter_kv.data.commands.sorted_sets import zadd
 from rafter_kv.data.state.key_walk import scan_keys
@@ -19,7 +20,6 @@ from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.results import finish
 from tests.kv.data.state.kit import contents, filled, keys_of, stored_values
 
 

@@ -1,7 +1,7 @@
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.state.victims import Victims
-from rafter_kv.results import finish
 from tests.kv.data.slot_transfer.kit import HALF, Cache, Move
 
 

@@ -16,7 +16,8 @@ import msgspec
 import pytest
 
 from rafter_core.features import FEATURE_LEVEL
-from rafter_kv.costs import Incremental, pages_of
+from rafter_core.slices import Incremental, finish
+from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.declare import GROW_FAST, READ_FAST, data_commands
 from rafter_kv.data.commands.newer_payloads import permitted
 from rafter_kv.data.commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS
@@ -38,7 +39,7 @@ from rafter_kv.data.types import registry
 from rafter_kv.data.types.data_type import ESCAPE, DataType, adding
 from rafter_kv.data.types.registry import KINDS, TYPES, register
 from rafter_kv.data.values.collection import Collection
-from rafter_kv.results import OK, WRONG_TYPE, Arguments, Result, finish, is_error
+from rafter_kv.results import OK, WRONG_TYPE, Arguments, Result, is_error
 from rafter_kv.server.commands.command import all_categories, categories_of
 from rafter_kv.server.script_effects.overlay import AppliedState
 from rafter_kv.slot_table import initial_table

@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.values import Consumer, ConsumerGroup, PendingEntry, StreamData, StreamEntry
 from rafter_kv.data.types.streams import keep_stream, plain_stream
-from rafter_kv.results import finish
 
 
 def a_stream(groups: list[ConsumerGroup]) -> StreamData:

@@ -1,7 +1,7 @@
 from random import Random
 
+from rafter_core.slices import finish
 from rafter_kv.data.values.consumer_group import NEVER, UNKNOWN, Consumer, ConsumerGroup
-from rafter_kv.results import finish
 
 
 def group_of(*names: bytes) -> ConsumerGroup:

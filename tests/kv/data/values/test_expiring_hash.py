@@ -2,6 +2,7 @@ from random import Random
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.values.expiring_hash import (
     DEADLINE_MAX,
     ExpiringHash,
@@ -9,7 +10,6 @@ from rafter_kv.data.values.expiring_hash import (
     with_packed_deadline,
 )
 from rafter_kv.data.values.packed_collection import pack
-from rafter_kv.results import finish
 
 
 def filled(count: int) -> ExpiringHash:

@@ -6,6 +6,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.types.registry import NUMBERS
 from rafter_kv.data.values.expiring_hash import ExpiringHash
@@ -15,7 +16,6 @@ from rafter_kv.data.values.packed_array import as_plain, is_dense
 from rafter_kv.data.values.packed_collection import PackedCollection, pack
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.results import finish
 from tests.support.scale import scaled
 
 KINDS = [HashValue, SetValue, SortedSet, ListValue, ExpiringHash]

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_core.slices import finish
 from rafter_kv.data.values.list_value import CHUNK_MEMBERS, ELEMENT_BYTES, EMPTY_BYTES, ListValue
-from rafter_kv.results import finish
 
 Step = Callable[[ListValue, list[bytes]], None]
 

@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from rafter_core.slices import STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_TURN, finish
 from rafter_kv.data.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_in_slices
-from rafter_kv.results import finish
 
 COUNT = 40_000
 Item = tuple[float, bytes] | int

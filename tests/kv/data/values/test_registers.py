@@ -1,6 +1,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafter_core.slices import finish
 from rafter_kv.data.values.registers import (
     EMPTY,
     SPARSE_BYTES_MAX,
@@ -15,7 +16,6 @@ from rafter_kv.data.values.registers import (
     registers_of,
 )
 from rafter_kv.data.values.sparse_registers import REGISTERS
-from rafter_kv.results import finish
 
 PLACES = st.lists(st.tuples(st.integers(0, REGISTERS - 1), st.integers(1, 51)), max_size=50)
 

@@ -1,7 +1,6 @@
 import pytest
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.results import finish
+from rafter_core.slices import STEPS_PER_SLICE, finish
 from rafter_kv.server.commands.permissions import checking, why_forbidden
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_rules import RulesError, list_text, parse_user, parse_users

@@ -3,16 +3,11 @@
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from rafter_core.slices import Slices
+from rafter_core.slices import Slices, finish
 from rafter_kv.data.machine.effects import begin_command, pack_effects, replay
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.snapshots import collection_digest
-from rafter_kv.results import (
-    OK,
-    Arguments,
-    LongResult,
-    finish,
-)
+from rafter_kv.results import OK, Arguments, LongResult
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import AppliedState, Overlay
 from tests.differential.everything import Command

@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.indexing import row_columns
 from rafter_kv.data.search.indexing.vectors import VectorColumn
 from rafter_kv.data.search.language.schema import VectorFormat
-from rafter_kv.results import finish
 
 
 @pytest.mark.parametrize("steps", range(1, 5))

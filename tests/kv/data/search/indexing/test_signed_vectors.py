@@ -5,10 +5,10 @@ import numpy as np
 import pytest
 from pyroaring import BitMap
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.indexing import row_columns, signed_vectors, signs
 from rafter_kv.data.search.indexing.signed_vectors import SignedColumn
 from rafter_kv.data.search.language.schema import VectorFormat
-from rafter_kv.results import finish
 from tests.kv.data.search.kit import Shard, Store, indexed
 from tests.support.vectors import clustered
 

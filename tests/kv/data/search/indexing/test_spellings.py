@@ -2,8 +2,8 @@ from random import Random
 
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.indexing.spellings import Spellings
-from rafter_kv.results import finish
 from tests.support.search_model import edits_between
 
 

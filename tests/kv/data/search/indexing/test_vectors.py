@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from pyroaring import BitMap
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.indexing import row_columns
 from rafter_kv.data.search.indexing.vectors import VectorColumn
 from rafter_kv.data.search.language.schema import VectorFormat
-from rafter_kv.results import finish
 from tests.kv.data.search.kit import blob, indexed
 
 BLOBS = {

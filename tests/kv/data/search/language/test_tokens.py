@@ -1,7 +1,7 @@
 import pytest
 
+from rafter_core.slices import finish
 from rafter_kv.data.search.language.tokens import PAGE_BYTES, STOP_WORDS, splitting, words_of
-from rafter_kv.results import finish
 
 
 @pytest.mark.parametrize(

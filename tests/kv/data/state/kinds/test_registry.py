@@ -17,6 +17,7 @@ import pytest
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import PayloadError, pack_commands
 from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.slices import finish
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError
 from rafter_kv.data.machine.effects import KEEP_SCRIPT, SET_LIBRARY, pack_effects
@@ -31,7 +32,6 @@ from rafter_kv.data.state.kinds.state_kind import StateKind
 from rafter_kv.data.state.scripts import script_name
 from rafter_kv.data.state.snapshots import read_frames
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
-from rafter_kv.results import finish
 from rafter_kv.slot_table import initial_table
 from rafter_kv.tools.archive.archive_check import open_restore_point
 from rafter_kv.tools.backup.backup_entries import Fingerprint, SnapshotCounts
