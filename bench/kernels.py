@@ -39,7 +39,7 @@ def _seconds(keyspace: KeySpace, commands: list[list[bytes]]) -> float:
     for command in commands:
         result = OPERATIONS[command[0]](keyspace, command, 1)
         if isinstance(result, LongResult):
-            finish(result.in_slices())
+            finish(result.whole_incrementally())
     return time.thread_time() - began
 
 

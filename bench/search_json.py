@@ -46,7 +46,7 @@ def order(at: int) -> dict[str, object]:
 def _run(keyspace: KeySpace, line: str, *more: bytes) -> None:
     command = [*line.encode().split(), *more]
     result = OPERATIONS[command[0]](keyspace, command, 1)
-    result = finish(result.in_slices()) if isinstance(result, LongResult) else result
+    result = finish(result.whole_incrementally()) if isinstance(result, LongResult) else result
     if isinstance(result, str) and result.startswith("-"):
         raise RuntimeError(result)
 

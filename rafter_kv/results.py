@@ -102,13 +102,13 @@ class LongResult(StreamedResult):
 
     __slots__ = ()
 
-    def in_slices(self) -> Incremental[Result]:
+    def whole_incrementally(self) -> Incremental[Result]:
         """Build the plain value incrementally."""
         raise NotImplementedError
 
     def whole(self) -> Result:
         """Build the plain value at once."""
-        return finish(self.in_slices())
+        return finish(self.whole_incrementally())
 
 
 class PagedArray(LongResult):
@@ -209,11 +209,11 @@ class PagedArray(LongResult):
                 yield STEPS_PER_SLICE
         return array
 
-    def in_slices(self) -> Incremental[Result]:
+    def whole_incrementally(self) -> Incremental[Result]:
         plain: list[Result] = [self.mark] if self.mark else []
         for page in self.pages():
             if page and isinstance(page[0], PagedArray):
-                nested = yield from page[0].in_slices()
+                nested = yield from page[0].whole_incrementally()
                 plain.append(nested)
             else:
                 plain += page
@@ -287,10 +287,12 @@ class LongCommand(LongResult):
         except CommandError as error:
             return error.line
 
-    def in_slices(self) -> Incremental[Result]:
+    def whole_incrementally(self) -> Incremental[Result]:
         """Execute it in slices, and return the whole result."""
         result = yield from self.executed()
-        return (yield from result.in_slices()) if isinstance(result, LongResult) else result
+        return (
+            (yield from result.whole_incrementally()) if isinstance(result, LongResult) else result
+        )
 
 
 def needs_pages(count: int, size_bytes: int) -> bool:

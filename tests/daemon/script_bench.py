@@ -127,7 +127,7 @@ class ScriptBench(Bench):
         for entry in self.storage.entries(1, self.storage.last_index() + 1, 1 << 40):
             if entry.payload:
                 assert RUN not in entry.payload
-                finish(follower.update_in_slices(Update(entry.index, entry.payload, None)))
+                finish(follower.update_incrementally(Update(entry.index, entry.payload, None)))
         assert follower.hash() == self.machine.hash()
 
     # The requests of a coordinator.

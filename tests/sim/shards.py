@@ -104,8 +104,8 @@ class WatchedMachine(KeyValueMachine):
             self._checks.same_entries(self._node, self._group, updates[: len(results)])
         return results
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, list[BatchOutcome]]:
-        outcomes = yield from super().update_in_slices(update)
+    def update_incrementally(self, update: Update) -> Generator[int, None, list[BatchOutcome]]:
+        outcomes = yield from super().update_incrementally(update)
         self._count_rerouted(update, outcomes)
         self._checks.applied(self._node, self._group, [update], self)
         return outcomes

@@ -28,12 +28,12 @@ from rafter_kv.data.rdb.inflation import glance_at, inflated_bytes, is_filter
 from rafter_kv.data.rdb.modules import UnreadEncodingError
 from rafter_kv.data.rdb.payload import (
     dump,
-    dump_in_slices,
-    dump_stream_in_slices,
+    dump_incrementally,
+    dump_stream_incrementally,
     format_level,
     level_of,
     load,
-    load_in_slices,
+    load_incrementally,
     load_pairs,
 )
 from rafter_kv.data.rdb.types import ValueType
@@ -100,7 +100,7 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if value is None:
         return None
     if isinstance(value, Stream):
-        return run_inline(dump_stream_in_slices(plain_parts_of_stream(value)))
+        return run_inline(dump_stream_incrementally(plain_parts_of_stream(value)))
     if arguments[0] == EXACT_DUMP and isinstance(value, SortedSet) and value.is_converted:
         return _CONVERTED + dump(plain_value(value))
     return (
@@ -114,7 +114,7 @@ def _dumped(value: Value) -> Result:
     if not isinstance(value, bytes) and value.size_bytes <= _PART_BYTES:
         return dump(plain_value(value))
     earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
-    return run_inline(dump_in_slices(len(value), plain_parts(value), earliest_ms))
+    return run_inline(dump_incrementally(len(value), plain_parts(value), earliest_ms))
 
 
 class _Inflates(Expands):
@@ -234,10 +234,10 @@ def _loaded(payload: bytes, ahead_ms: int, has_stream_options: bool) -> Incremen
     """Return the value of a payload. Raises RdbError."""
     parts: Iterator[PlainValue]
     if len(payload) > _WHOLE_BYTES_MAX:
-        parts = yield from load_in_slices(payload, _PART_BYTES)
+        parts = yield from load_incrementally(payload, _PART_BYTES)
     elif payload.startswith(_CONVERTED) and is_filter(payload[len(_CONVERTED) :]):
         # The prefix hides it from `level_of`. A wrong footer takes precedence, as it always has.
-        yield from load_in_slices(payload[len(_CONVERTED) :], _PART_BYTES)
+        yield from load_incrementally(payload[len(_CONVERTED) :], _PART_BYTES)
         raise RdbError("it is no sorted set")
     else:
         parts = iter([load(payload.removeprefix(_CONVERTED))])

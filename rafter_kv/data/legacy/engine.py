@@ -281,7 +281,7 @@ def _run_long(
     try:
         yield STEPS_PER_TURN
         run = partial(_run_with_pauses, interpreter, context, program, keys, arguments)
-        result = yield from LongRun(run).in_slices()
+        result = yield from LongRun(run).whole_incrementally()
     finally:
         interpreter.library.close()
     parted: Result = yield from in_parts(result)

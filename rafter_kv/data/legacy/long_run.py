@@ -22,7 +22,7 @@ class Abandoned(Exception):
 
 
 class LongRun:
-    """A script that is still to be run, by one call of `in_slices`.
+    """A script that is still to be run, by one call of `whole_incrementally`.
 
     `run` receives a callback, to which it must frequently report the steps done.
     """
@@ -37,7 +37,7 @@ class LongRun:
         self._result: Result = None
         self._error: BaseException | None = None
 
-    def in_slices(self) -> Incremental[Result]:
+    def whole_incrementally(self) -> Incremental[Result]:
         """Run the script, and yield after each slice."""
         self._loop_turn.acquire()
         self._script_turn.acquire()
@@ -62,7 +62,7 @@ class LongRun:
     def _work(self) -> None:
         try:
             self._result = self._run(self._pause)
-        except BaseException as error:  # noqa: BLE001 - `in_slices` raises it
+        except BaseException as error:  # noqa: BLE001 - `whole_incrementally` raises it
             self._error = error
         self._is_done = True
         self._loop_turn.release()

@@ -461,7 +461,7 @@ class RedisLibrary:
         if self.pause is None:
             self.results.append(result)  # the command has begun, so it must not run again
             raise ScriptEnded(self.too_long())
-        work = result.in_slices()
+        work = result.whole_incrementally()
         while True:
             try:
                 steps = next(work)

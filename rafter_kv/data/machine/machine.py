@@ -127,7 +127,7 @@ class KeyValueMachine(MachineState):
         self.value_bytes_max = 0
         """The setting of this node, for the entries that it proposes: see `string_limit`."""
         self.may_stop = False
-        """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        """Whether `update` may leave an entry to `update_incrementally` if a command is long."""
         self.has_expired_data = False
         """Whether the last entry had more expired keys or fields than it could remove."""
         self.running_batch = self.running_command = 0
@@ -183,7 +183,7 @@ class KeyValueMachine(MachineState):
         Raises PayloadError for an entry that cannot be read; the replica must then stop.
 
         With `may_stop`, it can stop within a long entry and return fewer outcomes.
-        `update_in_slices` must then finish the first entry without an outcome.
+        `update_incrementally` must then finish the first entry without an outcome.
         """
         results: list[object] = []
         for update in updates:
@@ -198,7 +198,7 @@ class KeyValueMachine(MachineState):
             results.append(finish(work))
         return results
 
-    def update_in_slices(self, update: Update) -> Incremental[list[BatchOutcome]]:
+    def update_incrementally(self, update: Update) -> Incremental[list[BatchOutcome]]:
         """Apply one entry as `update` does; each yield reports a cost.
 
         While suspended, the entry is partly applied. Do not read the state or prepare a snapshot

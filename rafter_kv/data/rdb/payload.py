@@ -90,7 +90,9 @@ def dump(value: Value) -> bytes:
     return payload + crc64(payload).to_bytes(8, "little")
 
 
-def dump_in_slices(count: int, parts: Iterable[Value], earliest_ms: int = 0) -> Incremental[bytes]:
+def dump_incrementally(
+    count: int, parts: Iterable[Value], earliest_ms: int = 0
+) -> Incremental[bytes]:
     """Like `dump`, for a value in chunks. Streams are not supported.
 
     `count` is the number of its members, or of the bytes of a string or document. For a hash with
@@ -125,7 +127,7 @@ def dump_in_slices(count: int, parts: Iterable[Value], earliest_ms: int = 0) -> 
     return (yield from joining(chunks))
 
 
-def dump_stream_in_slices(parts: Iterator[StreamData]) -> Incremental[bytes]:
+def dump_stream_incrementally(parts: Iterator[StreamData]) -> Incremental[bytes]:
     """Like `dump`, for a stream in parts: see `write_stream`."""
     kind, chunks = yield from write_stream(parts)
     chunks.insert(0, bytes((kind,)))
@@ -164,7 +166,7 @@ def load_pairs(payload: bytes) -> list[bytes]:
     return [read_string(source) for _ in range(2 * read_count(source))]
 
 
-def load_in_slices(payload: bytes, part_bytes: int) -> Incremental[Iterator[Value]]:
+def load_incrementally(payload: bytes, part_bytes: int) -> Incremental[Iterator[Value]]:
     """Check a payload in slices; return an iterator over its value, as `read_value` does.
 
     Raises FooterError, or RdbError for a type that the version of the payload does not have.

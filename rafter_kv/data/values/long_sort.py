@@ -57,7 +57,9 @@ class Selection:
         if not parts:
             return [self._first]
         parts.append(self._first)
-        result = yield from (_heap_sort(parts) if self.compares_slowly else sort_in_slices(parts))
+        result = yield from (
+            _heap_sort(parts) if self.compares_slowly else sort_incrementally(parts)
+        )
         if self._is_descending:
             result.reverse()
             for items in result:
@@ -101,7 +103,7 @@ def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     return result
 
 
-def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
+def sort_incrementally(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     """Sort the items of many short lists; return short lists again. Equal items keep their order.
 
     Empties `parts` as it proceeds, so that freeing them causes no pause.
@@ -128,7 +130,7 @@ def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
         if at % 2:
             result += place
         else:
-            result += yield from sort_in_slices(place)
+            result += yield from sort_incrementally(place)
     return result
 
 

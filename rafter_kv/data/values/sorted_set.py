@@ -24,7 +24,7 @@ from rafter_kv.data.values.collection import (
 )
 from rafter_kv.data.values.columns import REPEATED_BYTES_MAX
 from rafter_kv.data.values.entry_order import ORDER_PART, EntryOrder, Order
-from rafter_kv.data.values.long_sort import sort_in_slices
+from rafter_kv.data.values.long_sort import sort_incrementally
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
 from rafter_kv.data.values.relocation import Relocation, relocated
@@ -258,7 +258,7 @@ class SortedSet(TableCollection):
             self._bytes += sum([len(member) for _, member in entries])
             pages.append(entries)
             yield len(entries)
-        pages = yield from sort_in_slices(pages)
+        pages = yield from sort_incrementally(pages)
         order = self._order = EntryOrder()
         for page in draining(pages):
             order.append_sorted(page)

@@ -135,7 +135,7 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     transaction.watched, transaction.is_atomic = watched, True
     if len(commands) > STEPS_AT_ONCE_MAX:
         execution.hold = connection.hold(WaitReason.COMMAND)
-        front_end.slices.begin_soon(execution.submit_in_slices(transaction, revoked))
+        front_end.slices.begin_soon(execution.submit_incrementally(transaction, revoked))
         return PENDING
     execution.sort_commands(transaction.steps, revoked, 0, len(commands))
     transaction.is_small = fits_batch and len(transaction.steps) > 0
@@ -239,7 +239,9 @@ class _Execution(ReplySlot):
         else:
             connection.when_first(partial(front_end.coordinator.submit, transaction))
 
-    def submit_in_slices(self, transaction: Transaction, revoked: dict[int, str] | None) -> Work:
+    def submit_incrementally(
+        self, transaction: Transaction, revoked: dict[int, str] | None
+    ) -> Work:
         """Sort many commands and start their transaction. The connection is held."""
         count = len(self.requests)
         for begin in range(0, count, STEPS_PER_PAGE):
@@ -276,12 +278,14 @@ class _Execution(ReplySlot):
             reply: Result = [NO_ARRAY] if outcome.status is Status.WATCH_FAILED else outcome
             deliver((self._slot,), (self._position,), (reply,))
         elif self._messages:
-            connection.front_end.slices.begin(self._end_in_slices(self._own, self._messages))
+            connection.front_end.slices.begin(self._end_incrementally(self._own, self._messages))
             return
         else:
             for at, position in enumerate(self._own):
                 if connection.front_end.messages.turns.is_over():
-                    connection.front_end.slices.begin_soon(self._end_in_slices(self._own[at:], {}))
+                    connection.front_end.slices.begin_soon(
+                        self._end_incrementally(self._own[at:], {})
+                    )
                     return
                 self._answer_own(position)
             self._count_end()
@@ -290,7 +294,7 @@ class _Execution(ReplySlot):
         elif self.hold is not None:
             self.hold.end()
 
-    def _end_in_slices(self, own: list[int], messages: dict[int, list[list[bytes]]]) -> Work:
+    def _end_incrementally(self, own: list[int], messages: dict[int, list[list[bytes]]]) -> Work:
         """Run the connection's own commands, with the messages of each script in between."""
         hub = self._client.front_end.messages
         for position in sorted([*own, *messages]):
@@ -329,12 +333,12 @@ class _Execution(ReplySlot):
     def complete(self) -> None:
         """Answer EXEC, and add its commands to the connection's statistics."""
         if len(self.requests) > STEPS_AT_ONCE_MAX:
-            self._client.front_end.slices.begin_soon(self._complete_in_slices())
+            self._client.front_end.slices.begin_soon(self._complete_incrementally())
         else:
             self._inspect(0, len(self.replies))
             self._answer()
 
-    def _complete_in_slices(self) -> Work:
+    def _complete_incrementally(self) -> Work:
         commands = self.requests
         for begin in range(0, len(commands), STEPS_PER_PAGE):
             self._inspect(begin, min(begin + STEPS_PER_PAGE, len(commands)))

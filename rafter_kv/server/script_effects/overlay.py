@@ -391,7 +391,11 @@ class Overlay:
 
     def whole(self, result: Result) -> Result:
         """Return a result without `LongResult`."""
-        return self.fiber.finish(result.in_slices()) if isinstance(result, LongResult) else result
+        return (
+            self.fiber.finish(result.whole_incrementally())
+            if isinstance(result, LongResult)
+            else result
+        )
 
     def changes(self) -> list[tuple[KeySpace, list[KeyChange]]]:
         """Return the databases of the overlay, each with its changes."""

@@ -88,11 +88,11 @@ class Coordinator:
     def submit(self, transaction: Transaction) -> None:
         front_end = self._front_end
         if len(transaction.steps) > STEPS_AT_ONCE_MAX and transaction.is_atomic:
-            front_end.slices.begin(self._plan_in_slices(transaction))
+            front_end.slices.begin(self._plan_incrementally(transaction))
         else:
             self._follow(transaction, plan(transaction, front_end.table, front_end.feature_level))
 
-    def _plan_in_slices(self, transaction: Transaction) -> Work:
+    def _plan_incrementally(self, transaction: Transaction) -> Work:
         front_end, table = self._front_end, self._front_end.table
         chosen = yield from planning(transaction, table, front_end.feature_level)
         if front_end.table is table:

@@ -104,7 +104,7 @@ class CopiedValues(Base):
             return None, None
         restored = begin_command(self._scratch, restoring(key, payload, deadline_ms), now_ms)
         if isinstance(restored, LongResult):
-            restored = self._fiber.finish(restored.in_slices())
+            restored = self._fiber.finish(restored.whole_incrementally())
         if is_error(restored):
             raise ScriptStopped(TOO_LARGE)
         self._fiber.spend(len(payload) // _BYTES_PER_STEP)

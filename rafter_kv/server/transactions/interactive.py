@@ -367,7 +367,7 @@ class _InteractiveCommit:
             result = self.fiber.finish(in_parts(result))
         elif isinstance(result, PagedArray):
             is_read = step.slot.reads_values()
-            result = self.fiber.finish(result.in_slices() if is_read else result.stored())
+            result = self.fiber.finish(result.whole_incrementally() if is_read else result.stored())
         return result
 
     def _look_for(self, name: bytes) -> bytes | None:

@@ -110,7 +110,7 @@ class SmallValues:
         fiber.spend(COMMAND_COST + len(command))
         result = begin_command(self._keyspace, command, self._times[group])
         if isinstance(result, LongResult):
-            result = fiber.finish(result.in_slices())
+            result = fiber.finish(result.whole_incrementally())
         if spec.is_write:
             expected = [*result] if isinstance(result, list) else result
             self._dispatcher.defer(group, self._database, command, partial(_verify, expected))

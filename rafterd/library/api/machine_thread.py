@@ -66,10 +66,10 @@ class ThreadedMachine(SessionMachine):
     wake: Callable[[], None]
 
     def update(self, updates: list[Update]) -> list[object]:  # noqa: ARG002
-        """Apply nothing at once, so that the replica calls `update_in_slices`."""
+        """Apply nothing at once, so that the replica calls `update_incrementally`."""
         return []
 
-    def update_in_slices(self, update: Update) -> Incremental[object]:
+    def update_incrementally(self, update: Update) -> Incremental[object]:
         """Apply one entry."""
         applying = self._call(partial(super().update, [update]))
         applying.add_done_callback(lambda _: self.wake())

@@ -15,7 +15,7 @@ class SteppedMachine(SessionMachine):
     _paused: Incremental[object] | MachineError | None = None
 
     def update(self, updates: list[Update]) -> list[object]:
-        """Apply entries until one pauses. The replica then calls `update_in_slices` for it."""
+        """Apply entries until one pauses. The replica then calls `update_incrementally` for it."""
         results: list[object] = []
         for update in updates:
             steps = self._steps(update)
@@ -31,7 +31,7 @@ class SteppedMachine(SessionMachine):
             break
         return results
 
-    def update_in_slices(self, update: Update) -> Incremental[object]:
+    def update_incrementally(self, update: Update) -> Incremental[object]:
         """Apply one entry, or the rest of it."""
         paused, self._paused = self._paused, None
         if isinstance(paused, MachineError):

@@ -186,7 +186,7 @@ class Replica:
         self.node = node
         self.machine = machine
         # The server's data groups. They get entries one by one, so that a failure has an index.
-        self._is_incremental = hasattr(machine, "update_in_slices")
+        self._is_incremental = hasattr(machine, "update_incrementally")
         # A snapshot has committed entries only, though a crash may have lost the record of that.
         self.hard_state = hard_state._replace(commit=max(hard_state.commit, start.index))
         self.listener: ReplicaListener | None = None
@@ -581,12 +581,12 @@ class Replica:
         # An optional method of state machines: like `update`, but it yields after each slice. It
         # also applies the rest of an entry within which `update` has stopped: that has returned
         # fewer results than there were entries.
-        update_in_slices: Callable[[Update], Incremental[object]] | None
-        update_in_slices = getattr(self.machine, "update_in_slices", None)
-        if update_in_slices is None:
+        update_incrementally: Callable[[Update], Incremental[object]] | None
+        update_incrementally = getattr(self.machine, "update_incrementally", None)
+        if update_incrementally is None:
             result = self.machine.update([update])[0]
         else:
-            work = update_in_slices(update)
+            work = update_incrementally(update)
             try:
                 result = yield from (work if proposal is None else proposal.accompany(work))
             except CorruptionError:

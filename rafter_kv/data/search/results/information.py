@@ -11,7 +11,7 @@ from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.schema import FLAGS, Field, Kind, Schema, schema_of
 from rafter_kv.data.search.parts import Details, Failure, Summary, check_size, decode
 from rafter_kv.data.state.kinds.indexes import DEFINITION_FIELD
-from rafter_kv.data.values.long_sort import sort_in_slices
+from rafter_kv.data.values.long_sort import sort_incrementally
 from rafter_kv.results import EITHER, MAP, SET, PagedArray, Result
 
 _MEBIBYTE: Final = 1 << 20
@@ -138,7 +138,7 @@ def tag_values(pages: Sequence[bytes]) -> Incremental[Result]:
         lists.append(decode(page))
         yield 1 + len(lists[-1]) // 4
     tags = PagedArray(SET)
-    ordered = yield from sort_in_slices(lists)
+    ordered = yield from sort_incrementally(lists)
     for tag, _ in groupby(tag for page in ordered for tag in page):
         tags.append(tag)
         check_size(results=tags.count)

@@ -35,7 +35,7 @@ def replying(request: Request, parts: Sequence[Part], protocol: int) -> Incremen
 
 def whole(result: Result) -> Incremental[Result]:
     """Return a result without `LongResult`."""
-    return (yield from result.in_slices()) if isinstance(result, LongResult) else result
+    return (yield from result.whole_incrementally()) if isinstance(result, LongResult) else result
 
 
 def _shaping(

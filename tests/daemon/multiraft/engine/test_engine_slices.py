@@ -33,7 +33,7 @@ class SlowJournal(Journal):
         self.slices = 0
         self.may_end = False
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+    def update_incrementally(self, update: Update) -> Generator[int, None, object]:
         """Apply a large entry."""
         while not self.may_end:
             self.slices += 1
@@ -58,9 +58,9 @@ class StoppingJournal(SlowJournal):
 class BriefJournal(StoppingJournal):
     """Needs a single slice for the rest of the entry."""
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+    def update_incrementally(self, update: Update) -> Generator[int, None, object]:
         self.may_end = True
-        return super().update_in_slices(update)
+        return super().update_incrementally(update)
 
 
 class SlowBench(EngineBench):
@@ -243,7 +243,7 @@ def test_a_snapshot_is_installed_when_the_entry_in_flight_has_ended(tmp_path: Pa
 
 def test_an_entry_that_cannot_be_applied_in_slices_stops_the_shard(tmp_path: Path) -> None:
     class Broken(SlowJournal):
-        def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+        def update_incrementally(self, update: Update) -> Generator[int, None, object]:
             yield 1
             raise ValueError("of a newer version")
 

@@ -66,7 +66,7 @@ def test_a_snapshot_between_any_two_chunks_restores_the_same_state(in_slices: bo
     follower, hashes = KeyValueMachine(), set[int]()
     for update in log_of(bench):
         if in_slices:
-            assert max(follower.update_in_slices(update), default=0) <= 1025
+            assert max(follower.update_incrementally(update), default=0) <= 1025
         else:
             follower.update([update])
         hashes.add(follower.hash())

@@ -86,7 +86,7 @@ class Replica:
         self.slices = []
         outcomes = self.machine.update([update])
         if not outcomes:
-            work = self.machine.update_in_slices(update)
+            work = self.machine.update_incrementally(update)
             while not outcomes:
                 try:
                     self.slices.append(next(work))

@@ -51,7 +51,7 @@ def test_sort_refuses_to_store_more_than_the_limit(elements: int, gets: int) -> 
 
 def test_sort_yields_between_the_lookups_of_few_elements() -> None:
     update = entry(b"RPUSH k" + b" 1" * 300, b"SORT k" + b" GET #" * 300 + b" STORE j")
-    assert len([*KeyValueMachine().update_in_slices(update)]) > 100
+    assert len([*KeyValueMachine().update_incrementally(update)]) > 100
 
 
 def test_a_stream_whose_shared_field_names_exceed_the_limit_is_not_restored() -> None:
@@ -90,8 +90,8 @@ LONG = b"a" * 60_000 + b"b"
     ids=["many keys", "KEYS", "SCAN", "SSCAN", "HSCAN", "ZSCAN", "long set", "long pattern"],
 )
 def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected: Any) -> None:
-    assert len([*KeyValueMachine().update_in_slices(entry(write, read))]) > 40
-    assert len([*KeyValueMachine().update_in_slices(entry(write))]) < 30
+    assert len([*KeyValueMachine().update_incrementally(entry(write, read))]) > 40
+    assert len([*KeyValueMachine().update_incrementally(entry(write))]) < 30
     assert results_of(write, read)[-1] == expected
 
 
@@ -102,5 +102,5 @@ def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected
 )
 def test_sort_yields_between_long_strings(options: bytes) -> None:
     lines = b"SET w1 " + b"0" * 140_000, b"RPUSH k" + b" 1" * 40, b"SORT k STORE j " + options
-    assert len([*KeyValueMachine().update_in_slices(entry(*lines))]) > 30
+    assert len([*KeyValueMachine().update_incrementally(entry(*lines))]) > 30
     assert results_of(*lines)[-1] == 40

@@ -20,7 +20,7 @@ from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.commands.plain_values import keep_parts
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.data.machine.steps import TOGETHER
-from rafter_kv.data.rdb.payload import load_in_slices
+from rafter_kv.data.rdb.payload import load_incrementally
 from rafter_kv.results import PAGE_VALUES, LongCommand, LongResult, PagedArray
 from tests.kv.data.commands.large_values import (
     MEMBERS,
@@ -107,7 +107,7 @@ def test_a_value_is_not_packed_while_a_command_empties_it() -> None:
     assert replica.machine.update([update]) == []
     for _ in range(3):
         replica.machine.rest(0)
-    (outcome,) = finish(replica.machine.update_in_slices(update))
+    (outcome,) = finish(replica.machine.update_incrementally(update))
     assert outcome.results == [NUMBERS[:INLINE_BUDGET]]
 
 
@@ -116,7 +116,7 @@ def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
     replica.run((b"XTRIM", b"x2", b"MAXLEN", b"0"))
     (payload,) = replica.run((b"DUMP", b"x2"))
     assert isinstance(payload, bytes)
-    parts = finish(load_in_slices(payload, 16 << 10))
+    parts = finish(load_incrementally(payload, 16 << 10))
     keeping = keep_parts(parts)
     next(keeping)
     assert sum(1 for _ in parts) > MEMBERS // 100
@@ -136,7 +136,7 @@ def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: 
     again = Batch(1, 1, leader.index, 1, [command])
     update = Update(leader.index + 1, pack_payload(1_000_000, [again]), [again])
     for machine in (leader.machine, other):
-        ((status, (result,), _),) = finish(machine.update_in_slices(update))
+        ((status, (result,), _),) = finish(machine.update_incrementally(update))
         assert status is BatchStatus.DUPLICATE
         assert (result.whole() if isinstance(result, LongResult) else result) == found
 
@@ -155,7 +155,9 @@ def test_a_long_read_in_a_repeated_batch_does_not_see_the_next_batch(
     for index, batches in enumerate(([repeated], [repeated, behind]), 100):
         update = Update(index, pack_payload(1_000_000, batches), batches)
         outcomes = (
-            finish(machine.update_in_slices(update)) if is_sliced else machine.update([update])[0]
+            finish(machine.update_incrementally(update))
+            if is_sliced
+            else machine.update([update])[0]
         )
         result = cast("list[BatchOutcome]", outcomes)[0].results[1]
         seen.append(result.whole() if isinstance(result, LongResult) else result)
@@ -236,7 +238,7 @@ def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: 
     replica, command = Replica(line), tuple(line.encode().split())
     (expected,) = replica.run(command)
     update = replica.entry((TOGETHER,), command, (b"FLUSHALL",))
-    (outcome,) = finish(replica.machine.update_in_slices(update))
+    (outcome,) = finish(replica.machine.update_incrementally(update))
     assert isinstance(outcome.results[1], PagedArray)
     assert outcome.results[1].whole() == expected
     assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])
@@ -272,5 +274,7 @@ def test_a_nearest_search_allocates_and_frees_little_per_slice() -> None:
     (result,) = replica.machine.lookup(([command], 0))
     assert isinstance(result, LongResult)
     with uncollected():  # a collection would free the garbage of other tests
-        blocks = [sys.getallocatedblocks() for _ in result.in_slices()] + [sys.getallocatedblocks()]
+        blocks = [sys.getallocatedblocks() for _ in result.whole_incrementally()] + [
+            sys.getallocatedblocks()
+        ]
     assert max(abs(after - before) for before, after in pairwise(blocks)) < MEMBERS

@@ -126,7 +126,7 @@ def test_a_long_script_does_nothing_twice_and_other_commands_wait_for_it() -> No
     machines = KeyValueMachine(), KeyValueMachine()
     (outcomes,) = machines[0].update([update])
     slices: list[int] = []
-    assert collect(machines[1].update_in_slices(update), slices) == outcomes
+    assert collect(machines[1].update_incrementally(update), slices) == outcomes
     assert len(slices) > 5
     assert isinstance(outcomes, list)
     (first, second, _, ok), value, number = outcomes[0].results
@@ -137,7 +137,9 @@ def test_a_long_script_does_nothing_twice_and_other_commands_wait_for_it() -> No
 def test_a_long_script_pauses_for_its_commands_as_for_its_instructions() -> None:
     script = b"for i = 1, 10000 do redis.call('get', 'n') end"
     batch = Batch(1, 7, 1, 1, [[b"EVAL", script, b"0"]])
-    slices = [*KeyValueMachine().update_in_slices(Update(1, pack_payload(NOW_MS, [batch]), None))]
+    slices = [
+        *KeyValueMachine().update_incrementally(Update(1, pack_payload(NOW_MS, [batch]), None))
+    ]
     assert len(slices) > 10_000 * COMMAND_STEPS // SLICE_STEPS
 
 

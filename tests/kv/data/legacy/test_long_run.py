@@ -17,7 +17,7 @@ def test_a_script_and_its_loop_run_in_turns() -> None:
             pause(part * SLICE_STEPS)
         return 7
 
-    work = LongRun(run).in_slices()
+    work = LongRun(run).whole_incrementally()
     result = None
     while result is None:
         try:
@@ -34,7 +34,7 @@ def test_a_pause_comes_after_a_whole_slice() -> None:
         for steps in range(0, 2 * SLICE_STEPS, 1000):
             pause(steps)
 
-    assert len([*LongRun(run).in_slices()]) == 1
+    assert len([*LongRun(run).whole_incrementally()]) == 1
 
 
 def test_a_scripts_exception_propagates() -> None:
@@ -42,7 +42,7 @@ def test_a_scripts_exception_propagates() -> None:
         raise ValueError("a bug")
 
     with pytest.raises(ValueError, match="a bug"):
-        next(LongRun(run).in_slices())
+        next(LongRun(run).whole_incrementally())
 
 
 def test_an_abandoned_script_ends() -> None:
@@ -56,7 +56,7 @@ def test_an_abandoned_script_ends() -> None:
             raise
 
     threads = threading.active_count()
-    work = LongRun(run).in_slices()
+    work = LongRun(run).whole_incrementally()
     next(work)
     work.close()
     assert ends == [Abandoned]

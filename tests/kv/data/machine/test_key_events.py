@@ -101,7 +101,7 @@ def test_a_sliced_entry_also_publishes_events() -> None:
     told, log = Told("E$"), Log()
     pairs = b" ".join(b"%d x" % number for number in range(STEPS_PER_SLICE))
     batch = log.batch(b"SET a 1", b"MSETNX " + pairs)
-    for _ in told.machine.update_in_slices(log.entry(1, batch)):
+    for _ in told.machine.update_incrementally(log.entry(1, batch)):
         """Go on."""
     keys = [b"%d" % number for number in range(STEPS_PER_SLICE)]
     assert [key for _, key in told.messages] == [b"a", *keys]

@@ -55,6 +55,6 @@ def test_a_sliced_entry_reports_its_keys_at_its_end() -> None:
     machine, owners, log = KeyValueMachine(), Owners(), Log()
     machine.watch_with(KeyWatch(None, owners))
     lines = [b"SET %d x" % number for number in range(STEPS_PER_SLICE)]
-    for _ in machine.update_in_slices(log.entry(1, log.batch(*lines), is_leader=False)):
+    for _ in machine.update_incrementally(log.entry(1, log.batch(*lines), is_leader=False)):
         assert not owners.told
     assert owners.told == [[b"%d" % number for number in range(STEPS_PER_SLICE)]]

@@ -22,7 +22,7 @@ def entry(index: int, *lines: bytes, is_leader: bool = True) -> Update:
 
 def results(machine: KeyValueMachine, update: Update, *, in_slices: bool = False) -> list[Result]:
     if in_slices:
-        work = machine.update_in_slices(update)
+        work = machine.update_incrementally(update)
         while True:
             try:
                 next(work)

@@ -297,7 +297,7 @@ def test_an_entry_yields_when_its_time_slice_ends(is_leader: bool) -> None:
     turns: list[Callable[[], None]] = []
     slices = sliced.slices = slices_late_after(100, turns.append)
     assert sliced.update([update]) == []
-    slices.begin_soon(steps for steps in sliced.update_in_slices(update))
+    slices.begin_soon(steps for steps in sliced.update_incrementally(update))
     for turn in turns:
         turn()
     assert len(turns) == 10
@@ -462,7 +462,7 @@ def test_incremental_and_immediate_apply_give_the_same_result(is_leader: bool) -
     ]
     for update in entries:
         expected = apply(whole, update)
-        work = sliced.update_in_slices(update)
+        work = sliced.update_incrementally(update)
         steps: list[int] = []
         outcomes: list[BatchOutcome] = []
         while not outcomes:
@@ -481,10 +481,10 @@ def test_incremental_and_immediate_apply_give_the_same_result(is_leader: bool) -
 def test_an_entry_of_a_newer_version_is_refused_in_slices_as_well() -> None:
     payload = pack_payload(1, [Batch(1, 1, 1, 1, [[b"WARP", b"k"]])])
     with pytest.raises(PayloadError, match="WARP"):
-        list(KeyValueMachine().update_in_slices(Update(1, payload)))
+        list(KeyValueMachine().update_incrementally(Update(1, payload)))
     damaged = pack_payload(1, [Batch(1, 1, 1, 1, [], None, b"\x92\x91\xa1a")])
     with pytest.raises(PayloadError, match="unreadable"):
-        list(KeyValueMachine().update_in_slices(Update(1, damaged)))
+        list(KeyValueMachine().update_incrementally(Update(1, damaged)))
 
 
 def test_collections_are_the_same_after_an_image_that_was_made_while_they_changed() -> None:

@@ -25,7 +25,7 @@ def dropped(lines: list[bytes], logged: list[int] | None = None) -> list[int]:
             batch = Batch(1, session, 1, 1, [line.split() for line in lines], logged)
             update = Update(session, pack_payload(1, [batch]), [batch] if leads else None)
             outcomes: Any = (
-                finish(machine.update_in_slices(update))
+                finish(machine.update_incrementally(update))
                 if in_slices
                 else machine.update([update])[0]
             )

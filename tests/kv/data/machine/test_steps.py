@@ -118,7 +118,7 @@ def in_slices(machine: KeyValueMachine, update: Update) -> tuple[int, list[Batch
     outcomes: list[BatchOutcome] = []
 
     def work() -> Work:
-        outcomes.extend((yield from machine.update_in_slices(update)))
+        outcomes.extend((yield from machine.update_incrementally(update)))
 
     return len([*work()]), outcomes
 

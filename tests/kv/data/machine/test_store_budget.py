@@ -52,4 +52,4 @@ def test_each_batch_has_its_own_budget_however_it_is_applied() -> None:
         update = entry(b"DEL l", *SOURCES, *stores, sequence=sequence)
         results = apply(at_once, update).results
         assert results[-3:] == [1100, 1100, TOO_MUCH_STORED]
-        assert finish(in_slices.update_in_slices(update))[0].results == results
+        assert finish(in_slices.update_incrementally(update))[0].results == results

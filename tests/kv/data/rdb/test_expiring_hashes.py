@@ -5,7 +5,7 @@ import pytest
 from rafter_core.slices import finish
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.expiring_hashes import valkey_fields
-from rafter_kv.data.rdb.payload import dump, dump_in_slices, level_of, load, load_in_slices
+from rafter_kv.data.rdb.payload import dump, dump_incrementally, level_of, load, load_incrementally
 from rafter_kv.data.rdb.values import HashData
 from tests.kv.data.rdb.kit import sealed
 from tests.kv.data.rdb.redis_values import ask
@@ -28,9 +28,9 @@ def test_deadlines_travel_both_ways(server: str, packed: str, tmp_path: Path) ->
 
 
 def test_parts_give_the_same_payload() -> None:
-    parts = [*finish(load_in_slices(dump(HASH), 1))]
+    parts = [*finish(load_incrementally(dump(HASH), 1))]
     assert len(parts) == 3
-    assert finish(dump_in_slices(3, parts, LATER)) == dump(HASH)
+    assert finish(dump_incrementally(3, parts, LATER)) == dump(HASH)
 
 
 def test_new_types_need_their_version_and_that_needs_level_2() -> None:

@@ -5,7 +5,7 @@ import pytest
 from rafter_core.slices import finish
 from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.file_writer import RdbWriter
-from rafter_kv.data.rdb.payload import load_in_slices
+from rafter_kv.data.rdb.payload import load_incrementally
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import LATER, LIBRARY, contents, play
 from tests.kv.data.rdb.redis_values import ask
@@ -27,7 +27,7 @@ def test_a_server_loads_the_file_with_equal_content(
                 redis_values.make_values(source, "")
                 for key in redis_values.keys(source):
                     ask(source, "PEXPIREAT", key, LATER + 1)
-                    parts = finish(load_in_slices(ask(source, "DUMP", key), part_bytes))
+                    parts = finish(load_incrementally(ask(source, "DUMP", key), part_bytes))
                     writer.add(Entry(database, key, LATER + 1, next(parts), parts))
             writer.finish()
         with running_redis(tmp_path, program=need_tool(server)) as loaded:

@@ -19,7 +19,7 @@ from rafter_kv.data.rdb.file_reader import (
 from rafter_kv.data.rdb.file_writer import RdbWriter
 from rafter_kv.data.rdb.inflation import glance_at
 from rafter_kv.data.rdb.modules import module_id
-from rafter_kv.data.rdb.payload import dump, dump_in_slices
+from rafter_kv.data.rdb.payload import dump, dump_incrementally
 from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.results import OK, Result
 from tests.kv.data.rdb.kit import compressed, rdb_file, sealed
@@ -49,7 +49,7 @@ def restore(group: Group, payload: bytes) -> Result:
 
 def test_a_document_is_written_as_one_string_whatever_its_parts() -> None:
     parts, expected = [JsonData(b"[1,"), JsonData(b"2]")], sealed(body(b"\x05[1,2]"), 8)
-    assert dump(JsonData(b"[1,2]")) == finish(dump_in_slices(5, parts)) == expected
+    assert dump(JsonData(b"[1,2]")) == finish(dump_incrementally(5, parts)) == expected
     file = io.BytesIO()
     writer = RdbWriter(file.write)
     writer.add(Entry(0, b"k", None, parts[0], iter(parts[1:])))

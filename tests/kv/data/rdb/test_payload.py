@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from rafter_core.slices import finish
 from rafter_kv.data.rdb.errors import FooterError, RdbError
-from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump, dump_in_slices, load
+from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump, dump_incrementally, load
 from rafter_kv.data.rdb.primitives import write_length
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import (
@@ -102,8 +102,8 @@ def test_a_payload_preserves_the_whole_value(value: Value) -> None:
 def test_a_string_in_slices_is_the_same_payload(size: int) -> None:
     value = bytes(range(256)) * (size // 256) + bytes(size % 256)
     parts = [value[at : at + (1 << 18)] for at in range(0, max(1, size), 1 << 18)]
-    assert finish(dump_in_slices(size, parts)) == dump(value)
-    assert sum(1 for _ in dump_in_slices(size, parts)) >= size >> 18
+    assert finish(dump_incrementally(size, parts)) == dump(value)
+    assert sum(1 for _ in dump_incrementally(size, parts)) >= size >> 18
 
 
 @given(values, st.data())
@@ -173,7 +173,7 @@ def test_a_nan_score_is_refused() -> None:
 
 def test_a_large_member_is_dumped_without_a_copy_before_the_first_pauses() -> None:
     value = HashData({b"small": b"1", b"large": bytes(8 << 20)})
-    work = dump_in_slices(2, [value])
+    work = dump_incrementally(2, [value])
     tracemalloc.start()
     for _ in range(32):
         next(work)

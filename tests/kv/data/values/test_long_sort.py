@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from rafter_core.slices import STEPS_PER_TURN, finish
-from rafter_kv.data.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_in_slices
+from rafter_kv.data.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_incrementally
 
 COUNT = 40_000
 Item = tuple[float, bytes] | int
@@ -27,7 +27,7 @@ Item = tuple[float, bytes] | int
 def test_very_many_items_are_sorted_in_short_steps(item: Callable[[int], Item]) -> None:
     items = [item(at) for at in range(COUNT)]
     parts = [items[at : at + 300] for at in range(0, COUNT, 300)]
-    work = sort_in_slices(parts)
+    work = sort_incrementally(parts)
     steps: list[int] = []
     result: list[list[Item]] = []
     while not result:
@@ -44,7 +44,7 @@ def test_very_many_items_are_sorted_in_short_steps(item: Callable[[int], Item]) 
 def test_equal_items_keep_their_order() -> None:
     """The result has the items themselves, in the order in which they came."""
     items = [float(at % 5) for at in range(COUNT)]
-    work = sort_in_slices([items[at : at + 300] for at in range(0, COUNT, 300)])
+    work = sort_incrementally([items[at : at + 300] for at in range(0, COUNT, 300)])
     try:
         while True:
             next(work)
