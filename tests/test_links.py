@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from rafterd.prometheus import PREFIX
-from tests.daemon.supervisor import metrics_page
+from tools.manual import metrics_page
 from tests.support.repository import MARKDOWN_LINK, ROOMS, ROOT, text_files
 
 DOCS = ROOT / "docs"

@@ -1,5 +1,5 @@
 from rafter_kv.server.commands.table import COMMANDS
-from tests.kv.commands_page import DIFFERENCES, PAGE, differences_page, page
+from tools.manual.commands_page import DIFFERENCES, PAGE, differences_page, page
 
 
 def test_the_keys_of_a_container_are_those_of_the_subcommand() -> None:

@@ -7,7 +7,7 @@ from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metrics import NodeCollector
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "metrics.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "metrics.md"
 COMMAND = "make docs"
 HEAD = f"""\
 # Metrics

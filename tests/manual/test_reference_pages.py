@@ -2,7 +2,7 @@ import pytest
 
 from rafter_kv.tools.cli.commands import cli
 from rafterd.main import main
-from tests.reference_pages import PAGES, ROOT, commands, options
+from tools.manual.reference_pages import PAGES, ROOT, commands, options
 
 
 def test_every_command_and_option_has_help() -> None:
