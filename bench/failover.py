@@ -4,6 +4,9 @@ Three nodes with default timing and passwords serve all programs at once. Each r
 cluster. The failing node is also the first sentinel that the clients ask. A figure is the longest
 pause of a program in any round. `--redis` measures three Redis servers and three Redis
 Sentinels with `down-after-milliseconds 1000` instead.
+
+Clients have timeouts of 1 s. With Redis, ioredis sometimes stops reconnecting after SIGKILL, which
+fails the benchmark.
 """
 
 import argparse

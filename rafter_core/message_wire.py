@@ -10,6 +10,9 @@ The item is an array for msgpack, [to, sender, headers, extras, entries]:
 - `entries` are those of all messages in turn, as [term, kind, payload, ...]. In an APPEND they
   follow its index. In a PROPOSE they have no index yet, and the term is 0.
 
+A header has 58 bytes, little endian: two u8, then seven i64. The flags are 1 for a rejection and 2
+for a context.
+
 A node sends the messages of all its groups to another node at once. Numbers of a fixed length need
 no check of their type, and one comparison checks the range of all: this halves the time for
 decoding a message without entries.

@@ -2,8 +2,8 @@
 
 `SegmentManager` is the log of all groups of a shard, and `GroupLog` the log of one group, as the
 raft core reads it. `SnapshotStore` keeps the snapshots. `DataDirectory` is the directory with all
-of them, and `Identity` says to which node it belongs. `docs/internals/storage.md` has the file
-formats and what is guaranteed.
+of them, and `Identity` says to which node it belongs. `docs/internals/storage.md` says what is
+guaranteed. Each file format is described in the module that writes it.
 
 This package has no event loop and no Raft logic.
 """

@@ -9,6 +9,11 @@ this one file is replaced (`shard_count`). The first start does the same: it wri
 layout 0 and no shards, makes the logs durably, and replaces the identity. So if logs exist without
 an identity, or if a log that the identity names is missing or empty, data was lost. It is never
 taken for a first start.
+
+The file is JSON with `format`, `cluster_id`, `cluster_name`, `node_id`, `incarnation`, `groups`,
+`replication`, `layout`, `shards`, `checksum` and, after `rafterd recover`, the time `recovered`.
+The checksum is the xxh3-64 of the other fields as JSON with sorted keys. Numbers of 64 bits are 16
+hex digits. The file is replaced by write, sync, rename and a sync of the directory.
 """
 
 import json

@@ -8,6 +8,10 @@ Layout, little endian: 0 magic (8 bytes), 8 u32 format version, 12 u32 zero, 16 
 u64 seed, 32 u64 end of the records, 40 u64 length of the body, 48 u64 checksum of the body, 56 u64
 checksum of the bytes before it; then the body: msgpack, an array with one array for each group.
 Both checksums are xxh3-64 with the segment's seed.
+
+The array of a group has: group, flags (1 reset, 2 removed), term, vote, commit index, metadata or
+nil, truncated from, fault or nil, the entries appended here, and the entries copied here. Entries
+are five columns as bytes: first indexes, last indexes and terms as u64, offsets and lengths as u32.
 """
 
 from __future__ import annotations

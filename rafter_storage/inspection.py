@@ -1,9 +1,9 @@
 """Reading the files of a log record by record, without recovery. `rafterd wal` is built on this.
 
 Nothing is written, no dump of an index is trusted, and one record is in memory at a time. This code
-follows `docs/internals/storage.md` and not the code of `recovery`, so that each can show errors of
-the other. As there, a bad record is *torn* if nothing proves that it had been synced, else
-*damaged*.
+follows the formats in `segment` and `record`, not the code of `recovery`, so that each can show
+errors of the other. As there, a bad record is *torn* if nothing proves that it had been synced,
+else *damaged*.
 """
 
 from __future__ import annotations

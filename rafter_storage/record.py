@@ -8,7 +8,7 @@ segment, or of another offset in the same segment, are never valid. The prefix c
 checksum of the body, and the checksum of the prefix before (`chain`). So the bytes that remain of a
 torn tail can never continue the log.
 
-Layout, little endian (`docs/internals/storage.md` explains the fields):
+Layout, little endian (`RecordPrefix` explains the fields):
 
      0  u32  magic              16  u64  group         56  u64  last index
      4  u32  kind               24  u64  term          64  u64  term of the entries
@@ -16,6 +16,14 @@ Layout, little endian (`docs/internals/storage.md` explains the fields):
     12  u32  synced offset      40  u64  commit        80  u64  body checksum
                                 48  u64  first index   88  u64  prefix checksum
     96  body, then zeros up to a multiple of 8
+
+The magic is `RfLr`, xor the low 32 bits of the segment's seed. Checksums are xxh3-64; that of the
+prefix covers bytes 0 to 87. The first record's chain is the seed. Every record of a group has its
+full hard state, but only the last one of a write has the new commit index. Bodies are msgpack:
+
+    ENTRIES, COPY   [[term, index, kind, payload], …]
+    GROUP, RESET    [format, base index, base term, [[index, membership], …], snapshot index,
+                     snapshot term]
 
 The version of the format is in the segment's header.
 """

@@ -10,6 +10,9 @@ answers with a refusal and closes the connection. Each is one frame of at most H
 The lane is the purpose of the connection. The peer address is the one that other nodes dial. The
 feature level is that of the node's code; a hello before version 5 has no such field, and level 0.
 
+The fields are those of `Hello`, in order. Version 4 adds keepalives at the heartbeat interval,
+which quiescence needs, and version 5 the channels MESSAGES and WAITING.
+
 A later version may append fields to a hello, and must not change the fields before them. So two
 versions that cannot work together can still tell each other why. Decoding is strict: nothing is
 known of the other end yet.

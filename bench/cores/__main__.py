@@ -4,6 +4,12 @@ Each shard needs a core, and the load needs some more. On a smaller machine, eve
 emulated core that is several times slower than a real one. That needs a C compiler, and a machine
 that does nothing else. Exits with 1 if other programs have disturbed the run, or if clients are
 slower when they are spread over three nodes.
+
+An emulated core sleeps in proportion to its CPU time. Every sleep cools the CPU caches, which the
+processes share, and counts toward a shard's load: one with very short turns can seem a quarter
+busier than it is. Single runs of a cell differ severalfold, so compare medians (`--rounds`).
+`sharding.free_cores_min` is 0 and the request timeout 30 s, since real cores and real time say
+nothing about emulated ones.
 """
 
 from __future__ import annotations

@@ -6,6 +6,11 @@ calls. A cell is the CPU time of the server per command, including the commands 
 
 Exits with 1 if a command that touches a few members takes more than 15 times Redis' CPU time, or
 if a cost grows faster than Redis documents, in one group or across two.
+
+A figure above its bound counts only if longer measurements confirm it. From scripts, ZREM and its
+ranges on scattered keys are close to the bound, so a run can fail there. Later commands of a
+pipeline wait for each KEYS and SORT_RO, so these are exempt. That Redis has no JSON module:
+`--kinds document` measures rafter alone, and fails only if a cost grows faster than the document.
 """
 
 from __future__ import annotations

@@ -316,7 +316,7 @@ class ClusterSection(HostCluster, frozen=True):
     hold_upgrade: Annotated[bool, Variable("RAFTERD_HOLD_UPGRADE"), Since(7)] = False
     """Keep the feature level until `rafter-cli upgrade finalize`, so that you can go back to the
     previous version. A new cluster starts one level below the highest. Also set by
-    `RAFTERD_HOLD_UPGRADE`, which 0.6.0 ignores, while it refuses this key."""
+    `RAFTERD_HOLD_UPGRADE`."""
 
     @property
     def joining(self) -> JoinToken | None:

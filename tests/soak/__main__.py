@@ -1,4 +1,14 @@
-"""Three nodes, 2 ms apart, under steady load with backups, restarts and a sick disk."""
+"""Three nodes, 2 ms apart, under steady load with backups, restarts and a sick disk.
+
+The load is a million sessions, a page cache, BullMQ, a rate limiter, contended scripts, searches,
+short connections and a change feed. It needs two idle cores.
+
+The run fails if its events outlast the load, if a job is lost, or if from the second to the last
+quarter peak memory grows by 15%, peak disk use by 25% or the median p99 by 50%. Disk use rises and
+falls with each compaction, so a much shorter run cannot judge it. At the end a node is replaced.
+The aged one may need 30% and 32 MiB more memory than the fresh one, and 50% and 10 s longer to
+restart.
+"""
 
 import contextlib
 import json

@@ -6,6 +6,9 @@ has one pass per founding group. A later one has a single pass, with the last or
 
 Walks 0 and 1 are these two kinds over all slots, and are valid at every shard. The others cover the
 slots of one shard, and only that shard remembers them.
+
+A cursor has 19 bits of this number, 10 of the bucket and 24 of the key's hash. So it is below
+2**53, which clients that store it in a double need.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""JSON as compact text, and the paths that select from it. See docs/internals/json.md."""
+"""JSON as compact text, and the paths that select from it. See docs/internals/keyspace.md."""

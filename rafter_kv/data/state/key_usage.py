@@ -1,4 +1,4 @@
-"""When and how often keys are used, for eviction. Not replicated; see docs/guides/eviction.md."""
+"""When and how often keys are used, for eviction. Not replicated; see docs/guides/sizing.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses the keys to evict, at the leader of a group. See docs/guides/eviction.md.
+"""Chooses the keys to evict, at the leader of a group. See docs/guides/sizing.md.
 
 A clock hand sweeps the buckets of all databases and collects samples. The worst key of every
 `maxmemory-samples` is evicted. Keys are hashed to buckets, so the samples are unbiased.

@@ -3,6 +3,25 @@
 A value has two forms. The *stored* one is in a keyspace: `bytes` or a `Collection`. The *plain* one
 is a copy as simple data, which `rdb` and the tools use. A large plain value is a sequence of
 *parts*, each an instance of the same class.
+
+Beyond the steps of docs/internals/extending.md, some types need more, as JSON or Bloom filters do:
+
+- Redis should load its payloads and exports: read and write that format in `data.rdb`, and measure
+  a payload in `inflation`.
+- A reply differs in RESP2 and RESP3: use a `bool` or a type of `results`. A new one is handled in
+  `resp.reply_encoding` and `data.lua_runtime.conversion`.
+- It is a module in Redis: list it in `server.commands.modules`. Handle the encodings that it does
+  not read in `data.rdb.file_reader` and `tools.importing.follower`.
+- Its plain parts are chunks of one text, not members: treat it like `JsonData` in `payload` and
+  `file_writer` of `data.rdb`, and in `importer` and `import_check` of `tools.importing`.
+- Its RDB form does not begin with a count: treat it like `BloomData` in the first two.
+- A snapshot part cannot be loaded alone: convert it in `_values` of `tools.backup.backup_entries`.
+- An empty value keeps its key: set `Collection.is_to_stay` and `may_be_empty`.
+- Its length says little about its size: override `Collection.is_packable`.
+- `build` changes the length: name the type in `keep_parts` of `data.commands.plain_values`.
+- A large value consists of many strings: implement `Collection.relocating`, for defragmentation.
+- The simulator should use it: add its commands to tests/sim/member_steps.py and
+  tests/nemesis/workload.py.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -2,7 +2,7 @@
 
 CLIENT LIST and the metrics show their names in lower case, so these are public. A new way to wait
 takes a hold of its connection with a reason, or reports its clients to a `WaitSurvey`. A new -BUSY
-reply goes into `BUSY_REPLIES`. Tests compare both lists with docs/guides/troubleshooting.md.
+reply goes into `BUSY_REPLIES`. Tests compare both lists with docs/reference/wait-reasons.md.
 """
 
 from enum import Enum

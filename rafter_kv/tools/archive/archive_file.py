@@ -6,6 +6,9 @@ Both are blocks as in a backup (`tools.backup.blocks`). A copy is the snapshot o
 log chunk has, for each group that owns slots at its restore point, the entries after those of the
 previous log chunk, up to a barrier. One transaction writes the barriers, so they are a consistent
 cut.
+
+The records below are msgpack maps. The data of a log chunk is a msgpack stream with the term and
+the payload of each entry.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""A backup file: blocks with a snapshot of each group; see docs/internals/backup-formats.md."""
+"""A backup file: blocks with a snapshot of each group; see docs/internals/backup-formats.md.
+
+After `MAGIC` come a `Header`, a `GroupStart` and the snapshot data of each group, and the `Totals`.
+These records are msgpack maps. The data is compressed with zlib, and has the frames of
+`data.state.snapshots`, without the state that belongs to one group alone.
+"""
 
 from __future__ import annotations
 

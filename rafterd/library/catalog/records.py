@@ -1,4 +1,7 @@
-"""The file `catalog` of a library node: the identities of its groups and its peers' disks."""
+"""The file `catalog` of a library node: the identities of its groups and its peers' disks.
+
+It has a line with an XXH3 checksum, then JSON, and is replaced atomically.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Evicts keys from the groups that a shard leads. See docs/guides/eviction.md."""
+"""Evicts keys from the groups that a shard leads. See docs/guides/sizing.md."""
 
 from __future__ import annotations
 

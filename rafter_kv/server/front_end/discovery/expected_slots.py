@@ -3,6 +3,21 @@
 A shard forwards commands instead of replying MOVED, so a cluster client may keep an old layout for
 as long as it runs. The keys that it sends show that layout. Its connections come and go, so this is
 remembered by host. A host that has sent nothing may expect any slot that the shard has had.
+
+So besides its own slots, a shard covers these, which their present primary returns too:
+
+- Those that it had when the connection was opened or last asked for the layout, and those of groups
+  that the host has used through this port within a day: for SCAN, and once slots have migrated,
+  for KEYS and flushes.
+- Those of groups that it has led or was listed for within a day, and for a day after a restart of
+  all its replicas: for SCAN. For KEYS only if it leads nothing, the pattern has a whole hash tag
+  before any wildcard, or no shard leads two groups.
+- Those that have migrated from such a group within a day, and for a day after a restart all, if any
+  have ever migrated: for SCAN with such a tag, and as above if it leads nothing.
+- Those of groups led elsewhere, of which the host has sent it a key within a minute: for KEYS with
+  such a tag, or if it leads nothing and no shard leads two groups.
+- All, on a connection that was opened while it led the only group: for flushes, and for the other
+  commands until a split.
 """
 
 from __future__ import annotations
