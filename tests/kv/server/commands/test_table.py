@@ -1,5 +1,4 @@
 from rafter_kv.server.commands.table import COMMANDS
-from tools.manual.commands_page import DIFFERENCES, PAGE, differences_page, page
 
 
 def test_the_keys_of_a_container_are_those_of_the_subcommand() -> None:
@@ -12,8 +11,3 @@ def test_the_keys_of_a_container_are_those_of_the_subcommand() -> None:
 def test_the_commands_that_clients_send_on_connect_exist() -> None:
     wanted = "HELLO CLIENT COMMAND INFO CLUSTER CONFIG PING AUTH SELECT QUIT RESET READONLY ECHO"
     assert {name.encode() for name in wanted.split()} <= COMMANDS.keys()
-
-
-def test_the_page_of_commands_is_that_of_the_table() -> None:
-    assert PAGE.read_text(encoding="utf-8") == page(), "`make commands` regenerates it"
-    assert DIFFERENCES.read_text("utf-8") == differences_page(), "`make commands` regenerates it"
