@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.figures import Figure, show
-from bench.pages import add_update_option, grid, machine, publish
+from bench.pages import grid, machine
 from bench.transactions import cpu_time
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
@@ -40,10 +40,9 @@ MIB = 1 << 20
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench archives")
+    parser = argparse.ArgumentParser(prog="python -m bench archives", description=__doc__)
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--scale", type=float, default=1.0, help="length of the runs")
-    add_update_option(parser)
     arguments = parser.parse_args()
     found = [
         figure
@@ -56,7 +55,7 @@ def main() -> None:
         note = (
             f"MiB of log per CPU second; one run with `--scale {arguments.scale:g}`. {machine()}."
         )
-        publish({"archives": grid("values", found, note)}, arguments.update)
+        print(grid("values", found, note))
 
 
 def figures(value_bytes: int, count: int) -> Iterator[Figure]:

@@ -9,7 +9,7 @@ import statistics
 import time
 
 from bench.compare.members import directory_of
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from rafter_kv.tools.backup.backup_source import BackupSource
@@ -46,11 +46,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench backup_pause", description=__doc__)
     parser.add_argument("--groups", nargs="+", type=int, default=[8, 64, 256])
     parser.add_argument("--rounds", type=int, default=5)
-    add_update_option(parser)
     options = parser.parse_args()
     rows = [(f"{each}", f"{pause_ms(each, options.rounds):,.0f}") for each in options.groups]
     note = f"Medians of {options.rounds} backups. Three nodes share {machine()}."
-    publish({"backup-pause": markdown(("groups", "pause, ms"), rows, note)}, options.update)
+    print(markdown(("groups", "pause, ms"), rows, note))
 
 
 if __name__ == "__main__":

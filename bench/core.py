@@ -318,7 +318,7 @@ def measure_interpreted() -> dict[str, float]:
 
 def main() -> None:
     """Measure and print."""
-    parser = argparse.ArgumentParser(prog="python -m bench core")
+    parser = argparse.ArgumentParser(prog="python -m bench core", description=__doc__)
     parser.add_argument("--json", action="store_true", help="print the figures as JSON alone")
     arguments = parser.parse_args()
     figures = measure()

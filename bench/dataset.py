@@ -24,7 +24,7 @@ from tests.support.tools import find_tool
 from tests.support.waiting import wait_for
 
 STEP_SECONDS_MAX = 1200.0
-COLUMNS = ("rafter / Valkey", "bytes per item", "CPU s to fill", "to save", "to restart")
+COLUMNS = ("rafter / Valkey", "bytes per item", "CPU s to fill", "to save")
 Launcher = Callable[[], AbstractContextManager[tuple[int, list[int]]]]
 """Runs a server on the same files each time, and yields its port and its processes."""
 
@@ -67,7 +67,6 @@ class Cost(NamedTuple):
     item_bytes: float
     fill: float
     save: float
-    restart: float
 
 
 def main() -> None:
@@ -82,7 +81,7 @@ def main() -> None:
     for shape in (SHAPES[name] for name in options.shapes):
         with directory_of("dataset") as directory:
             ours, theirs = compare(shape, options.items, valkey, directory)
-        cells = zip(ours, theirs, (0, 1, 2, 2), strict=True)
+        cells = zip(ours, theirs, (0, 1, 2), strict=True)
         rows.append([shape.title, *(f"{a:.{digits}f} / {b:.{digits}f}" for a, b, digits in cells)])
     note = f"{options.items:,} items, one run. {machine()}."
     publish({"dataset": markdown(COLUMNS, rows, note)}, options.update)
@@ -132,10 +131,10 @@ def _measure(launch: Launcher, commands: Path, items: int, rest_seconds: float) 
         item_bytes, before = (memory_of(pids) - empty_bytes) / items, _cpu_seconds(pids)
         _call(port, "SAVE")
         save, keys = _cpu_seconds(pids) - before, _call(port, "DBSIZE")
-    with launch() as (port, pids):
+    with launch() as (port, _):
         if (found := _call(port, "DBSIZE")) != keys:
             raise RuntimeError(f"{found} of {keys} keys exist after the restart")
-        return Cost(item_bytes, fill, save, max(0, _cpu_seconds(pids) - started))
+    return Cost(item_bytes, fill, save)
 
 
 def _call(port: int, *command: str) -> Any:  # noqa: ANN401 - depends on the command

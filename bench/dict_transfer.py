@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from bench.handover import NODES, TIMEOUT, three_nodes
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from rafterd.objects import Dict, Put, Transaction
 
 BATCH = 1000
@@ -58,11 +58,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench dict_transfer", description=__doc__)
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=100)
-    add_update_option(parser)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         table = asyncio.run(run(Path(directory), options.keys, options.rounds))
-    publish({"transfers": table}, options.update)
+    print(table)
 
 
 if __name__ == "__main__":

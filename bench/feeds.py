@@ -1,4 +1,8 @@
-"""What a change feed costs pipelined writes, and how soon it delivers. Three nodes."""
+"""What a change feed costs pipelined writes, and how soon it delivers. Three nodes.
+
+The feed matches all writes. Its columns are shares of the rate without a feed. Delivery is the time
+from sending a SET to an idle cluster until XREAD returns its entry.
+"""
 
 import argparse
 import statistics
@@ -9,7 +13,7 @@ import redis
 
 from bench.compare.members import directory_of
 from bench.compare.rafter_members import Settings, running_rafter
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from bench.several_groups import CLIENTS, LOADS, rate
 
 ROUNDS = 5
@@ -19,7 +23,6 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m bench feeds", description=__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="time of a run (2)")
-    add_update_option(parser)
     options = parser.parse_args()
     rows = [_measure(groups, options.seconds) for groups in (1, 4)]
     head = "groups", "SET per second", "with a feed", "with VALUES", "delivery p50 ms", "p99 ms"
@@ -27,7 +30,7 @@ def main() -> None:
         f"{CLIENTS} clients with pipelines of 16; medians of {ROUNDS} alternating runs. Nodes and "
         f"clients share {machine()}."
     )
-    publish({"feeds": markdown(head, rows, note)}, options.update)
+    print(markdown(head, rows, note))
 
 
 def _measure(groups: int, seconds: float) -> list[str]:

@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from rafterd import Group, Node, NodeConfig
 from rafterd.objects import Lease, LeaseLost, Locks, Message, Queue
 from tests.support.ports import free_ports
@@ -163,11 +163,10 @@ def main() -> None:
     """Measure, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench handover", description=__doc__)
     parser.add_argument("--rounds", type=int, default=20)
-    add_update_option(parser)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         table = asyncio.run(run(Path(directory), options.rounds))
-    publish({"handovers": table}, options.update)
+    print(table)
 
 
 if __name__ == "__main__":

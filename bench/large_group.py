@@ -15,7 +15,7 @@ from bench.compare import load
 from bench.compare.members import directory_of
 from bench.compare.storage import memory_of
 from bench.moves import watched
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.support.waiting import wait_for
 
@@ -29,13 +29,12 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(prog="python -m bench large_group", description=__doc__)
     parser.add_argument("--keys", type=int, default=10_000_000)
-    add_update_option(parser)
     options = parser.parse_args()
     with directory_of("rafter") as directory, running_cluster(directory, 3, groups=1) as cluster:
         rows = measure(cluster, options.keys)
     columns = (f"{options.keys:,} keys with values of {VALUE_BYTES} bytes", "")
     table = markdown(columns, rows.items(), f"One run. Three nodes share {machine()}.")
-    publish({"large-group": table}, options.update)
+    print(table)
 
 
 def measure(cluster: Cluster, keys: int) -> dict[str, str]:

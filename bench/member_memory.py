@@ -16,8 +16,8 @@ from random import Random
 
 from bench.compare.members import directory_of
 from bench.costs.matrix import Server
-from bench.pages import add_update_option, machine, markdown, publish
 from rafter_core.slices import finish
+from bench.pages import machine, markdown
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.key_table import DEADLINE_BYTES, KEY_BYTES
@@ -104,7 +104,6 @@ def main() -> None:
     parser.add_argument("--sizes", nargs="+", type=int, default=SIZES)
     parser.add_argument("--lengths", nargs="+", type=int, default=LENGTHS)
     parser.add_argument("--all", action="store_true", help="also print the ratio at each size")
-    add_update_option(parser)
     options = parser.parse_args()
     program = find_tool("valkey-server") or parser.error("Valkey is not installed: make servers")
     rows = []
@@ -126,7 +125,7 @@ def main() -> None:
                 rows[-1].append(f"{ratios[worst]:.2f} at {worst:,}")
     titles = [f"{length} bytes" if length else "integers" for length in options.lengths]
     note = f"From {min(options.sizes):,} to {max(options.sizes):,} members. {machine()}."
-    publish({"member-memory": markdown(["highest ratio", *titles], rows, note)}, options.update)
+    print(markdown(["highest ratio", *titles], rows, note))
 
 
 if __name__ == "__main__":

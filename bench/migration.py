@@ -1,6 +1,9 @@
 """How long `rafter-cli reshard` takes for each GiB, and how long a client waits meanwhile.
 
 Three nodes go from one group to two and back, in turns. Each step moves half of the keys.
+
+One client sends GET and SET for keys of both groups. GiB counts the keys and values that move, and
+the time includes the start of `rafter-cli`.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import time
 from bench.compare import load
 from bench.compare.members import directory_of
 from bench.moves import WATCHED_KEYS, watched
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import connect
 
@@ -32,7 +35,6 @@ def main() -> None:
     parser.add_argument("--small", type=int, default=1_000_000, help="keys with 64 bytes")
     parser.add_argument("--large", type=int, default=250_000, help="keys with 1 KiB")
     parser.add_argument("--turns", type=int, default=3, help="migrations for each size (3)")
-    add_update_option(parser)
     options = parser.parse_args()
     rows = []
     for keys, value_bytes in ((options.small, 64), (options.large, 1024)):
@@ -45,7 +47,7 @@ def main() -> None:
         f"Median speed and longest wait of {options.turns} migrations. "
         f"Three nodes share {machine()}."
     )
-    publish({"migration": markdown(COLUMNS, rows, note)}, options.update)
+    print(markdown(COLUMNS, rows, note))
 
 
 def measure(

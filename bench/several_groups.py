@@ -19,7 +19,7 @@ import hiredis
 
 from bench.compare.members import directory_of
 from bench.compare.rafter_members import SEVERAL_GROUPS, Settings, running_rafter
-from bench.pages import add_update_option, machine, markdown, publish
+from bench.pages import machine, markdown
 from tests.support.raw_client import request
 
 CLIENTS = 32
@@ -50,7 +50,6 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench several_groups", description=__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="time of a run (2)")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, in turns (3)")
-    add_update_option(parser)
     options = parser.parse_args()
     rows, clusters = [], []
     with ExitStack() as stack:
@@ -70,7 +69,7 @@ def main() -> None:
         f"{options.seconds:g} s. Nodes and clients share {machine()}."
     )
     table = markdown(("requests per second", *CLUSTERS), rows, note)
-    publish({"several-groups": table}, options.update)
+    print(table)
 
 
 def rate(ports: Sequence[int], lines: Sequence[str], seconds: float) -> float:

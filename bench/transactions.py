@@ -56,7 +56,7 @@ class Measured(NamedTuple):
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench transactions")
+    parser = argparse.ArgumentParser(prog="python -m bench transactions", description=__doc__)
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--turns", type=int, default=TURNS)
     arguments = parser.parse_args()

@@ -18,7 +18,7 @@ import redis
 
 from bench.compare.load import BUILD
 from bench.figures import Figure, show
-from bench.pages import add_update_option, grid, machine, publish
+from bench.pages import grid, machine
 from rafter_kv.compilation import describe
 from tests.cluster.kit import HOST, Cluster
 from tests.faults.cluster import Network, cluster_behind_proxies
@@ -88,7 +88,6 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.5, help="for each figure")
     parser.add_argument("--directory", type=Path, default=BUILD, help="on the disk to measure")
     parser.add_argument("--json", action="store_true")
-    add_update_option(parser)
     options = parser.parse_args()
     print(describe(), file=sys.stderr)
     options.directory.mkdir(parents=True, exist_ok=True)
@@ -100,7 +99,7 @@ def main() -> None:
         show(figures, as_json=True)
     else:
         note = f"Median milliseconds. All nodes share one disk and {machine()}."
-        publish({"zones": grid("nodes, added round trip", figures, note)}, options.update)
+        print(grid("nodes, added round trip", figures, note))
 
 
 if __name__ == "__main__":

@@ -9,23 +9,7 @@ from bench.pages import PAGES, grid, markdown, publish, tables_of
 def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
     readme, page = map(tables_of, PAGES)
     assert readme == {"rates": page["rates"]}
-    assert [*page] == [
-        "rates",
-        "cpu",
-        "overload",
-        "costs",
-        "dataset",
-        "member-memory",
-        "large-group",
-        "migration",
-        "several-groups",
-        "feeds",
-        "zones",
-        "backup-pause",
-        "archives",
-        "transfers",
-        "handovers",
-    ]
+    assert [*page] == ["rates", "cpu", "costs", "dataset", "overload"]
     assert all("| --- |" in table for table in page.values())
 
 

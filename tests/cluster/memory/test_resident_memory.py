@@ -46,7 +46,6 @@ class Limited:
             self.sample()
 
     def check(self) -> None:
-        # docs/reference/performance.md takes its figures for peak memory from this output.
         print(f"peak growth: {self.peak_bytes / MIB:.0f} MiB")  # noqa: T201 - a measurement
         assert self.peak_bytes <= LIMIT_BYTES * 4 / 3
         wait_for(lambda: self.sample() <= LIMIT_BYTES * 9 / 8, "freed memory is returned")
