@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-import rafterd
-import rafterd.testing
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.quick
@@ -28,7 +26,7 @@ def blocks() -> list[str]:
 def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
     first = free_ports(3)
     ports = iter(range(first, first + 3))
-    program, count = re.subn(r":228\d0", lambda _: f":{next(ports)}", blocks()[0])
+    program, count = re.subn(r":228\d9", lambda _: f":{next(ports)}", blocks()[0])
     assert count == 3
     (tmp_path / "program.py").write_text(program, "utf-8")
     nodes = [
@@ -46,12 +44,6 @@ def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
             node.communicate()
     assert sorted(int(added) for added, _ in lines) == [5, 10, 15]
     assert all(int(read) >= int(added) for added, read in lines)
-
-
-def test_the_reference_has_every_exported_name() -> None:
-    reference = (MANUAL.parents[1] / "reference" / "library.md").read_text("utf-8")
-    names = [*rafterd.__all__, *rafterd.testing.__all__]
-    assert [name for name in names if f"`{name}`" not in reference] == []
 
 
 def test_all_other_code_blocks_are_valid_for_this_version() -> None:

@@ -51,6 +51,13 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
     """All but the package, which `make wheel` installs, and systemd, which is only told."""
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     etc = tmp_path / "etc"
+    machine = Machine(1, network(), tmp_path)
+    configuration = machine.of_here(example("deployment", "[node]"))
+    file = etc / "rafterd/rafterd.toml"
+    file.parent.mkdir(parents=True)
+    file.write_text(configuration)
+    machine.run(example("tls", "rafterd cert authority tls"))
+    machine.run(example("tls", "groupadd").replace("-m 0640", "-m 0600"))
     recipe = example("deployment", "install -D").splitlines()
     recipe += example("deployment", "/opt/rafter/bin/rafterd config check").splitlines()
     script = "\n".join(('systemctl() { echo "$@"; }', *recipe))
@@ -60,6 +67,7 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
         *("daemon-reload", "enable --now rafterd", "status rafterd"),
     ]
     assert (etc / "systemd/system/rafterd.service").stat().st_mode & 0o777 == 0o644
+    assert file.read_text() == configuration
 
 
 @pytest.mark.skipif(shutil.which("journalctl") is None, reason="journalctl is not installed")
@@ -228,6 +236,9 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
         *("--password-file", str(tmp_path / "password")),
     )
     wait_for(lambda: not warm.run("rafter_kv.cli", "status", *client).returncode, "they serve")
+    health = machines[0].of_here(example("deployment", "rafter-cli")).split()[1:]
+    health += ["--password-file", str(tmp_path / "password")]
+    wait_for(lambda: warm.run("rafter_kv.cli", *health).stdout.startswith(b"healthy"), "health")
     renew = example("tls", "mkdir")
     run_shell(example("tls", "rafterd cert authority new"), tmp_path)
     both = example("tls", "install -m 0644 both.crt")

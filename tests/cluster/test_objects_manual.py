@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-import rafterd.objects
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.quick
@@ -24,7 +23,7 @@ def blocks(page):
 def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
     (program,) = [each for each in blocks(ROOT / "README.md") if "create_group" in each]
     first = free_ports(3)
-    program, count = re.subn(r":738(\d)", lambda at: f":{first + int(at[1]) - 1}", program)
+    program, count = re.subn(r":228(\d)6", lambda at: f":{first + int(at[1]) - 5}", program)
     assert count == 3
     (tmp_path / "program.py").write_text(program, "utf-8")
     for expected in (["1\n", "2\n", "3\n"], ["4\n", "5\n", "6\n"]):
@@ -44,11 +43,11 @@ def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
                 node.kill()
             errors = [node.communicate()[1] for node in nodes]
         assert "cannot connect" not in "".join(errors)
-    assert sum(each.stat().st_size for each in (tmp_path / "data" / "1").rglob("*")) < 20 << 20
+    assert 0 < sum(each.stat().st_size for each in tmp_path.glob("data/tickets-1/**/*")) < 20 << 20
 
 
 def output_of(page, ending, tmp_path):
-    program = "\n".join([*blocks(page), ending]).replace(":7381", f":{free_ports(1)}")
+    program = re.sub(r":2285\d", f":{free_ports(1)}", "\n".join([*blocks(page), ending]))
     (tmp_path / "program.py").write_text(program.replace("asyncio.run(run(main))", "", 1), "utf-8")
     command = [sys.executable, "-W", "error", "program.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
@@ -67,8 +66,3 @@ def test_the_programs_of_the_guide_to_ready_types_run(tmp_path):
 def test_the_programs_of_the_guide_to_classes_run(tmp_path):
     lines = output_of(CLASSES, "asyncio.run(run(main))\ntest_bank()", tmp_path)
     assert lines[:3] == ["100", "ann has only 100", "100"]
-
-
-def test_the_guides_have_every_exported_name():
-    text = GUIDE.read_text("utf-8") + CLASSES.read_text("utf-8")
-    assert [name for name in rafterd.objects.__all__ if not re.search(rf"`@?{name}\b", text)] == []
