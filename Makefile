@@ -314,10 +314,12 @@ diff-redis: export PYTHONDONTWRITEBYTECODE :=
 diff-redis: $(COMPLETE) tools
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
-docs: $(DEV_TOOLS) ## Regenerate the command, configuration, CLI and metrics references
-	$(BIN)/python -m tests.kv.commands_page
-	$(BIN)/python -m tests.reference_pages
-	$(BIN)/python -m tests.daemon.supervisor.metrics_page
+docs: $(DEV_TOOLS) ## Regenerate the command, configuration, CLI, metrics and library references
+	$(BIN)/python -m tools.manual
+
+.PHONY: site
+site: $(DEV_TOOLS) ## Build the manual with search in build/site; a broken link fails
+	$(BIN)/python -m tools.manual.site
 
 commands: docs
 
