@@ -16,8 +16,8 @@ from random import Random
 
 from bench.compare.members import directory_of
 from bench.costs.matrix import Server
-from rafter_core.slices import finish
 from bench.pages import machine, markdown
+from rafter_core.slices import finish
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.table.key_table import DEADLINE_BYTES, KEY_BYTES
