@@ -118,7 +118,8 @@ def _count(
 
 def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: Draws) -> None:
     for _ in range(row.rounds):
-        requests, commands = {}, []
+        requests = {}
+        commands: list[Command] = []
         for client in clients:
             commands = []
             for _ in range(row.depth):

@@ -32,7 +32,7 @@ from rafter_core.message_wire import messages_to_wire
 from rafter_storage.errors import CorruptionError
 from rafter_storage.file_system import Buffer, RealFileSystem
 from rafter_storage.group_log import GroupLog
-from rafter_storage.group_state import FoundedGroup, GroupChange, GroupWrite
+from rafter_storage.group_state import FoundedGroup, GroupChange, GroupWrite, WriteFields
 from rafter_storage.portable import elapsed_seconds
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
@@ -112,13 +112,13 @@ class WatchedStore(SegmentManager):
 
     def begin(
         self,
-        writes: Sequence[GroupWrite],
+        writes: Sequence[WriteFields],
         changes: Sequence[GroupChange] = (),
         founded: Sequence[FoundedGroup] = (),
         *,
         is_probe: bool = False,
     ) -> WriteJob:
-        self.written += writes
+        self.written += map(GroupWrite._make, writes)
         return super().begin(writes, changes, founded, is_probe=is_probe)
 
 

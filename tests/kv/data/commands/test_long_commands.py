@@ -136,8 +136,9 @@ def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: 
     again = Batch(1, 1, leader.index, 1, [command])
     update = Update(leader.index + 1, pack_payload(1_000_000, [again]), [again])
     for machine in (leader.machine, other):
-        ((status, (result,), _),) = finish(machine.update_incrementally(update))
-        assert status is BatchStatus.DUPLICATE
+        (outcome,) = finish(machine.update_incrementally(update))
+        (result,) = outcome.results
+        assert outcome.status is BatchStatus.DUPLICATE
         assert (result.whole() if isinstance(result, LongResult) else result) == found
 
 
