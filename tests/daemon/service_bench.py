@@ -79,12 +79,15 @@ class Bench:
 
     def lead(self) -> Bench:
         """Win an election, and commit the first entry of the term."""
+        self.win_election()
+        self.acknowledge()
+        return self
+
+    def win_election(self) -> None:
         self.node.campaign()
         self.turn()
         self._step(MessageKind.VOTE_RESPONSE)
         self.turn()
-        self.acknowledge()
-        return self
 
     def depose(self) -> None:
         """Let node 2 win the next term."""

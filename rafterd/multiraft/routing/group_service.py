@@ -46,7 +46,11 @@ from rafter_core.sessions.batch import (
     pack_payload,
 )
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_core.sessions.session import EVICTIONS_PER_UPDATE_MAX, BatchStatus
+from rafter_core.sessions.session import (
+    EVICTIONS_PER_UPDATE_MAX,
+    IDLE_MILLISECONDS_MAX,
+    BatchStatus,
+)
 from rafter_core.slices import Incremental
 from rafter_transport.framing import MESSAGE_BYTES
 from rafter_transport.payload import pack_item
@@ -253,6 +257,7 @@ class GroupService(ReplicaListener):
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
+        self._may_have_first_batch = False  # of a session, in the queue
         # The chunks of the first queued write, while they are being proposed.
         self._chunks: EntryChunks | None = None
         self._read_rounds: dict[int, _ReadRound] = {}
@@ -290,6 +295,8 @@ class GroupService(ReplicaListener):
         """Append an accepted request to the queue."""
         self._queue.append(request)
         self._queued_writes += not request.is_read
+        if request.batch.sequence == 1:
+            self._may_have_first_batch = True
         self._scheduler.mark(self.replica)
 
     def queued_attempt(self, request: Request) -> Request | None:
@@ -306,14 +313,9 @@ class GroupService(ReplicaListener):
         self._queued_writes -= not request.is_read
 
     def accept_write(self, request: Request) -> bool:
-        """Get a batch with writes ready for the queue, or answer it and return False."""
-        batch = request.batch
+        """Return whether a batch with writes may be queued; otherwise answer it."""
         if self._scheduler.is_disk_full:
             self.answer(request, ReplyStatus.DISK_FULL)
-            return False
-        if batch.sequence == 1 and self._machine.forgets(batch.session, self.now_ms()):
-            # An expired session: this repetition would run as the first batch of a new one.
-            self.answer(request, ReplyStatus.EXPIRED)
             return False
         return True
 
@@ -335,6 +337,8 @@ class GroupService(ReplicaListener):
             return
         if not self._may_propose():
             return
+        if self._may_have_first_batch:
+            self._refuse_expired_sessions()
         while self._queued_writes and replica.proposals_count < self._entries_max():
             if not self._form_entry():
                 return
@@ -379,6 +383,34 @@ class GroupService(ReplicaListener):
             self._scheduler.mark(self.replica)
 
     # Writes -----------------------------------------------------------------------------------
+
+    def _refuse_expired_sessions(self) -> None:
+        """Refuse the first batches of sessions that the next entry would find expired.
+
+        Such a repetition would run again, as the start of a new session. This is decided just
+        before the proposal: when it arrived, the first attempt may not have been applied here.
+        """
+        firsts = [each for each in self._queue if each.batch.sequence == 1]
+        self._may_have_first_batch = bool(firsts)
+        # Later requests depend on an evaluated one, whose timestamp was fixed after this check.
+        expired = [each for each in firsts if not each.timestamp_ms and self._is_expired(each)]
+        for request in expired:
+            if self._chunks is not None and self._chunks.asked is request.batch:
+                self._chunks = None
+            self.withdraw(request)
+            self.answer(request, ReplyStatus.EXPIRED)
+        if expired:
+            self._writes_ended(expired)
+            self._refuse_expired_sessions()  # others may have waited for their locks
+
+    def _is_expired(self, request: Request) -> bool:
+        session, now_ms = request.batch.session, self.now_ms()
+        return self._machine.forgets(session, now_ms) or any(
+            batch.session == session
+            for entry in self.in_flight
+            if entry.timestamp_ms + IDLE_MILLISECONDS_MAX < now_ms
+            for batch in entry.batches
+        )
 
     def _entries_max(self) -> int:
         chunks = self._chunks

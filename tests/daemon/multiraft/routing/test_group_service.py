@@ -160,6 +160,27 @@ def test_the_first_batch_of_a_forgotten_session_does_not_run_again() -> None:
     assert bench.read("GET n") == [b"1"]
 
 
+@pytest.mark.parametrize("is_elected_again", [False, True])
+def test_a_first_batch_that_is_repeated_an_hour_later_but_before_it_is_applied_runs_once(
+    is_elected_again,
+) -> None:
+    bench = Bench().lead()
+    bench.put("write", [[b"INCR", b"n"]], [0], sequence=1)
+    bench.turn()
+    if is_elected_again:
+        bench.depose()
+        bench.messages.clear()
+    bench.now_seconds += 3600
+    if is_elected_again:
+        bench.win_election()
+    bench.put("again", [[b"INCR", b"n"]], [0], sequence=1)
+    bench.turn()
+    bench.acknowledge()
+    bench.acknowledge()
+    assert ("again", ReplyStatus.EXPIRED, []) in bench.taken()
+    assert bench.read("GET n") == [b"1"]
+
+
 def test_a_repetition_joins_an_attempt_that_still_waits() -> None:
     # Under load answers take longer than routers wait before they repeat: nothing may pile up.
     bench = Bench().lead()
