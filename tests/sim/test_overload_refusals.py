@@ -153,9 +153,10 @@ def test_a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends(
         pool = Application(cluster, "pool", 1.0)
         pool.offer(first, 3 / COST, 4)
         pool.offer([INCR], 200, 4)
-        outcomes = pool.offer([INCR], 200, 4)
+        assert GAVE_UP not in pool.offer([INCR], 200, 4)
+        outcomes = pool.offer([INCR], 200, 4)  # the refusals have settled
         assert GAVE_UP not in outcomes
-        assert outcomes["ok"] > 0.9 * 400
+        assert outcomes["ok"] > 0.98 * 400
         pool.offer([INCR], 50, 2)
         assert [*pool.offer([INCR], 50, 2)] == ["ok"]
         pool.finish()
