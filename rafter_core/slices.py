@@ -28,6 +28,8 @@ _MATCHED_SECONDS_MAX: Final = 0.02
 long, up to this. Otherwise a saturated loop would take on work faster than it finishes any."""
 _LASTING_SECONDS_MAX: Final = 0.1
 """While the rest of each iteration takes even longer, the queue gets as long, up to this."""
+_STEPS_PER_COLLECTION: Final = 3 * STEPS_PER_TURN
+"""Long work runs the garbage collector this often. Each run visits all commands in flight."""
 WAITING: Final = -(1 << 30)
 """Work yields this to be suspended until `Slices.wake`."""
 
@@ -62,6 +64,7 @@ class Slices:
         self._left_seconds = 0.0  # when a turn has last left work
         self._other_seconds = 0.0  # the rest of the last iteration that was matched
         self._is_long = False  # whether the last turn has left work
+        self._uncollected_steps = 0
 
     def begin(self, work: Work) -> None:
         """Start a job, and finish it at once if this iteration's budget allows."""
@@ -117,7 +120,10 @@ class Slices:
         if self._is_long:
             if self.keeps_up:
                 self._match(self._end_seconds - TURN_SECONDS - self._left_seconds)
-            look_through_new_objects()
+            self._uncollected_steps += self._steps_left
+            if self._uncollected_steps >= _STEPS_PER_COLLECTION:
+                self._uncollected_steps = 0
+                look_through_new_objects()
         self._run()
         self._is_long = bool(self._works)
         if self._is_long:

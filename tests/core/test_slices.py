@@ -181,15 +181,15 @@ def test_garbage_collection_counts_against_the_iteration_budget() -> None:
     loop.slices = Slices(
         loop._call_soon, loop.errors.append, lambda: TURN_SECONDS * len(collections)
     )
-    loop.begin("a", 50, done)
+    loop.begin("a", 100, done)
     loop.turn()
-    before = len(done)
     gc.callbacks.append(lambda phase, _: collections.append(phase))
     try:
-        loop.turn()
+        while not collections:
+            before = len(done)
+            assert loop.turn()
     finally:
         gc.callbacks.pop()
-    assert collections
     assert len(done) == before + 1
 
 

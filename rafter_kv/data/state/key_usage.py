@@ -113,9 +113,9 @@ def _resized(table: vec[i64], capacity: i64) -> vec[i64]:
     return other
 
 
-def _no_records(bucket_count: int) -> list[vec[i64]]:
+def _no_records(bucket_count: int) -> vec[vec[i64]]:
     """Return buckets that share one table. It is too small for a record, so it never changes."""
-    return [vec[i64]([0])] * bucket_count
+    return vec[vec[i64]]([vec[i64]([0])] * bucket_count)  # one cache miss less than a list
 
 
 class KeyUsage:
