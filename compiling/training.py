@@ -17,6 +17,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from hashlib import sha1
 from pathlib import Path
 
 import hiredis
@@ -26,7 +27,10 @@ SECONDS_MAX = 300
 KEYS = 5000
 JOB = """
 local job = KEYS[1] .. ':' .. redis.call('INCR', KEYS[1] .. ':id')
-redis.call('HSET', job, 'name', 'mail', 'data', ARGV[1], 'attempts', 0)
+local options = cmsgpack.unpack(cmsgpack.pack({attempts = 3, token = 'token', delay = false}))
+redis.call('HSET', job, 'name', 'mail', 'data', ARGV[1], 'options', cjson.encode(options))
+redis.call('HMSET', job, 'attempts', 0, 'timestamp', 1800000000000)
+redis.call('XTRIM', KEYS[1] .. ':events', 'MAXLEN', '~', redis.call('HGET', job, 'keep') or 100)
 redis.call('LPUSH', KEYS[1] .. ':wait', job)
 redis.call('XADD', KEYS[1] .. ':events', 'MAXLEN', '~', 100, '*', 'event', 'added', 'job', job)
 if redis.call('EXISTS', KEYS[1] .. ':paused') == 1 then return false end
@@ -38,9 +42,22 @@ redis.call('HMGET', job, 'name', 'delay')
 redis.call('LREM', KEYS[1] .. ':active', -1, job)
 redis.call('SREM', KEYS[1] .. ':stalled', job)
 redis.call('ZADD', KEYS[1] .. ':done', redis.call('LLEN', KEYS[1] .. ':wait'), job)
-redis.call('DEL', job .. ':lock')
-return redis.call('HGETALL', job)
+if redis.call('GET', job .. ':lock') == options.token then redis.call('DEL', job .. ':lock') end
+return {redis.call('HGETALL', job), tostring(job), redis.call('SCARD', job .. ':children')}
 """
+LIMITER = """
+redis.call('ZREMRANGEBYSCORE', KEYS[1], 0, ARGV[1] - 1000)
+if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[2]) then return 0 end
+redis.call('ZADD', KEYS[1], ARGV[1], ARGV[1])
+redis.call('PEXPIRE', KEYS[1], 60000)
+return redis.call('INCR', KEYS[2])
+"""
+SCRIPTS = {"JOB": JOB, "LIMITER": LIMITER}
+DIGESTS = {
+    name: sha1(text.encode(), usedforsecurity=False).hexdigest() for name, text in SCRIPTS.items()
+}
+JOBS = ("EVALSHA JOB 1 {queue} V",)
+LIMITS = ("EVALSHA LIMITER 2 {limit}:K {limit}s:K K 10",)
 WRITES = ("SET string:K V", "SET fixed:K F")
 READS = ("GET string:K", "GET fixed:K")
 MIXED = (
@@ -59,7 +76,7 @@ MIXED = (
     "MULTI; INCR count:K; HSET user:K seen N; EXEC",
     'JSON.SET document:N $ {"a":[1,2],"b":"text"}; JSON.GET document:N',
     "PUBLISH channel V; PING",
-    "EVAL JOB 1 {queue} V",
+    *JOBS,
 )
 """Commands that are sent together. K, N, V and F are a key's number, a digit, and two values."""
 PHASES = (
@@ -72,7 +89,8 @@ PHASES = (
     (READS, 24, 24, 8),
     (MIXED, 1, 1, 150),
     (MIXED, 16, 2, 25),
-    (MIXED[-1:], 8, 1, 25),
+    (JOBS, 8, 1, 30),
+    (LIMITS, 32, 1, 15),
 )
 CONFIG = """
 [node]
@@ -136,7 +154,8 @@ class Client:
 
 def _commands(operation: str, generator: random.Random) -> list[list[str]]:
     key, digit = str(generator.randrange(KEYS)), str(generator.randrange(10))
-    values = {"K": key, "N": digit, "V": "v" * generator.randrange(200), "F": "f" * 64, "JOB": JOB}
+    values = {"K": key, "N": digit, "V": "v" * generator.randrange(200), "F": "f" * 64}
+    values |= DIGESTS
     text = operation.replace(":K", f":{key}").replace(":N", f":{digit}")
     return [[values.get(word, word) for word in line.split()] for line in text.split(";")]
 
@@ -150,6 +169,8 @@ def train(addresses: Sequence[Address], share: float) -> None:
             clients = [Client(addresses[at % len(addresses)]) for at in range(count)]
             for client in clients:
                 stack.enter_context(client.socket)
+            clients[0].send([["SCRIPT", "LOAD", text] for text in SCRIPTS.values()])
+            errors += clients[0].errors()
             for _ in range(int(rounds * share)):
                 for client in clients:
                     chosen = generator.choices(operations, k=depth)
