@@ -41,3 +41,15 @@ def terms(cluster: Cluster) -> list[int]:
         status = client.execute_command("RAFTER.STATUS")
     groups = dict(zip(status[::2], status[1::2], strict=True))[b"groups"]
     return [dict(zip(group[::2], group[1::2], strict=True))[b"term"] for group in groups]
+
+
+def assert_replicas_agree(cluster: Cluster) -> None:
+    def is_checked() -> bool:
+        done = warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, "check")
+        assert done.returncode != 1, done
+        return done.returncode == 0
+
+    wait_for(is_checked, "all replicas are checked", 60)
+    for node in cluster:
+        assert node.metric("rafter_checks_failed_total") == 0
+        assert "differs between" not in node.log()

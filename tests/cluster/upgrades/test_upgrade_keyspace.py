@@ -18,12 +18,11 @@ from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.slot_table import initial_table
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import INSTALLED, RELEASES, packages_of
-from tests.cluster.status import cli_passes
+from tests.cluster.status import assert_replicas_agree, cli_passes
 from tests.cluster.upgrades import log_replay
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
 from tests.kv.data.state.kit import keys_in_first_buckets
-from tests.support import warm
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
@@ -92,18 +91,6 @@ def write_all_types(node: Node, seed: int) -> None:
             for name, *arguments in commands:
                 pipeline.execute_command(name.partition(b"|")[0], *arguments)
         pipeline.execute(raise_on_error=False)
-
-
-def assert_replicas_agree(cluster: Cluster) -> None:
-    def is_checked() -> bool:
-        done = warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, "check")
-        assert done.returncode != 1, done
-        return done.returncode == 0
-
-    wait_for(is_checked, "all replicas are checked", 60)
-    for node in cluster:
-        assert node.metric("rafter_checks_failed_total") == 0
-        assert "differs between" not in node.log()
 
 
 @pytest.mark.long
