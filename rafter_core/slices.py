@@ -2,8 +2,8 @@
 
 A job is a generator that yields its cost in *steps* since its last yield. A step is one key read,
 removed or written, and takes a fraction of a microsecond. All jobs share STEPS_PER_TURN steps per
-event loop iteration, or fewer if TURN_SECONDS pass first. A shard has two such queues, one for
-groups and one for connections. A simulated clock does not advance within an iteration, so
+event loop iteration, or fewer if SLICES_TURN_SECONDS pass first. A shard has two such queues, one
+for groups and one for connections. A simulated clock does not advance within an iteration, so
 simulations are deterministic.
 """
 
@@ -21,7 +21,7 @@ Work: TypeAlias = Incremental[None]
 STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
-TURN_SECONDS: Final = 0.0005
+SLICES_TURN_SECONDS: Final = 0.0005
 _CROWDED_SECONDS: Final = 0.005
 _MATCHED_SECONDS_MAX: Final = 0.02
 """Once the rest of an iteration takes `_CROWDED_SECONDS`, a queue that `keeps_up` gets twice as
@@ -88,7 +88,7 @@ class Slices:
         for work in waiting:
             self.begin_soon(work)
 
-    def give_time(self, seconds: float = TURN_SECONDS) -> None:
+    def give_time(self, seconds: float = SLICES_TURN_SECONDS) -> None:
         """Set the time that is left for this turn."""
         self._end_seconds = self.now_seconds() + seconds
 
@@ -119,7 +119,7 @@ class Slices:
         self.give_time()
         if self._is_long:
             if self.keeps_up:
-                self._match(self._end_seconds - TURN_SECONDS - self._left_seconds)
+                self._match(self._end_seconds - SLICES_TURN_SECONDS - self._left_seconds)
             self._uncollected_steps += self._steps_left
             if self._uncollected_steps >= _STEPS_PER_COLLECTION:
                 self._uncollected_steps = 0
@@ -135,7 +135,7 @@ class Slices:
         if other_seconds >= _CROWDED_SECONDS:
             seconds = max(min(2 * other_seconds, _MATCHED_SECONDS_MAX), lasting_seconds)
             self._end_seconds += seconds
-            self._steps_left += int(STEPS_PER_TURN * seconds / TURN_SECONDS)
+            self._steps_left += int(STEPS_PER_TURN * seconds / SLICES_TURN_SECONDS)
 
     def _run(self) -> None:
         works = self._works
@@ -184,7 +184,7 @@ def look_through_new_objects() -> None:
     """Run the garbage collector on young objects, so that they do not accumulate.
 
     It normally waits for allocations to exceed deallocations. Work that frees as much as it
-    allocates would leave it a backlog of up to a third of a second.
+    allocates would leave it up to a third of a second of work.
     """
     if gc.isenabled():
         gc.collect(1)

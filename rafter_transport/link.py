@@ -16,7 +16,7 @@ from rafter_transport.tls import TlsRefusedError
 from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
-TURN_SECONDS = 0.0005
+DELIVERY_TURN_SECONDS = 0.0005
 """How long a link delivers frames before other callbacks of the loop run."""
 SHORT_READ_BYTES: Final = 32 << 10
 """The frames of a read of up to this length are delivered at once."""
@@ -68,7 +68,7 @@ class SocketLink:
     `heard_seconds` is the loop time at which the last byte arrived.
 
     uvloop reads up to 32 times in one iteration while its buffer gets full. So a link stops reading
-    after a long read, and delivers its frames for TURN_SECONDS in each iteration.
+    after a long read, and delivers its frames for DELIVERY_TURN_SECONDS in each iteration.
 
     With `tls` the frames are encrypted. `on_made` is called before the TLS handshake, `on_secure`
     after it. Frames that are sent earlier are lost; the peer's frames come later. The handshake
@@ -283,8 +283,8 @@ class SocketLink:
         return frames
 
     def _deliver_some(self) -> None:
-        """Deliver frames of a long read for TURN_SECONDS, and go on in the next iteration."""
-        end_seconds = time.perf_counter() + TURN_SECONDS
+        """Deliver frames of a long read for DELIVERY_TURN_SECONDS in each iteration."""
+        end_seconds = time.perf_counter() + DELIVERY_TURN_SECONDS
         while self._undelivered and not self._is_closing:
             self.on_frame(self._undelivered.popleft())
             if time.perf_counter() >= end_seconds:

@@ -63,9 +63,9 @@ class Outbox:
         return size + ITEM_OVERHEAD_BYTES <= self._frame_bytes_max
 
     def should_pace(self, size: int) -> bool:
-        """Whether an item of this size should use `add_long`, because the link has a backlog.
+        """Whether an item of this size should use `add_long`, because the link has a queue.
 
-        A link writes its whole backlog in one turn of the loop, if the peer reads fast enough.
+        A link writes its whole queue in one turn of the loop, if the peer reads fast enough.
         """
         return size >= LONG_BYTES_MIN and self.pending_bytes > STRING_CHUNK_BYTES
 

@@ -16,7 +16,7 @@ from rafter_transport.ring_pair import MappedRings, RingEnd
 
 FRAMES_PER_POP: Final = 256
 """How many frames are taken from the ring at once; the last bundle may exceed it."""
-TURN_SECONDS: Final = 0.001
+RING_TURN_SECONDS: Final = 0.001
 """How long a link delivers or sends frames before other callbacks of the loop run."""
 SPACE_CHECK_SECONDS: Final = 0.01
 """How often a blocked link checks for space, in case a wake-up was lost."""
@@ -38,15 +38,30 @@ class RingLink:
     pushed together at the end of the iteration.
 
     While frames come, the link polls the ring once in each loop iteration. After an iteration
-    without frames it sleeps on its eventfd. It delivers for TURN_SECONDS at a time, and at least
-    one frame. Frames that do not fit the ring wait here; the sender checks `pending_bytes` to limit
+    without frames it sleeps on its eventfd. It delivers for RING_TURN_SECONDS at a time, and at
+    least one frame. Frames that do not fit the ring wait here; the sender checks `pending_bytes` to limit
     them.
     """
 
-    __slots__ = ("_backlog", "_backlog_bytes", "_end", "_is_closing", "_is_peer_gone",
-                     "_is_released", "_is_turn_due", "_is_wake_due", "_loop", "_on_lost",
-                     "_on_made", "_rings", "_space_timer", "_undelivered", "error", "lost",
-                     "on_frame")  # fmt: skip
+    __slots__ = (
+        "_end",
+        "_is_closing",
+        "_is_peer_gone",
+        "_is_released",
+        "_is_turn_due",
+        "_is_wake_due",
+        "_loop",
+        "_on_lost",
+        "_on_made",
+        "_queued",
+        "_queued_bytes",
+        "_rings",
+        "_space_timer",
+        "_undelivered",
+        "error",
+        "lost",
+        "on_frame",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -74,8 +89,8 @@ class RingLink:
         self._loop = loop
         self._on_made = on_made
         self._on_lost = on_lost
-        self._backlog: deque[bytes] = deque()
-        self._backlog_bytes = 0
+        self._queued: deque[bytes] = deque()
+        self._queued_bytes = 0
         self._undelivered: deque[bytes] = deque()
         self._space_timer: asyncio.TimerHandle | None = None
         self._is_wake_due = False
@@ -95,7 +110,7 @@ class RingLink:
         """Bytes of sent frames that are not in the ring yet."""
         if self._is_released:
             return 0
-        return self._backlog_bytes + self._rings.producer.unsent_bytes
+        return self._queued_bytes + self._rings.producer.unsent_bytes
 
     def start(self) -> None:
         """Begin to send and receive; `on_made` is called before this returns. Call at most once.
@@ -117,14 +132,14 @@ class RingLink:
         # The first frame of an iteration is pushed at once. The frames after it wait for the end of
         # the iteration and are pushed as bundles, which is cheaper.
         if self._is_wake_due:
-            self._backlog.append(payload)
-            self._backlog_bytes += len(payload) + FRAME_OVERHEAD_BYTES
+            self._queued.append(payload)
+            self._queued_bytes += len(payload) + FRAME_OVERHEAD_BYTES
             return
         if self._is_closing or self._is_peer_gone:
             return
-        if self._backlog or not self._push(payload):
-            self._backlog.append(payload)
-            self._backlog_bytes += len(payload) + FRAME_OVERHEAD_BYTES
+        if self._queued or not self._push(payload):
+            self._queued.append(payload)
+            self._queued_bytes += len(payload) + FRAME_OVERHEAD_BYTES
         # Waking the other side costs a fence and perhaps a system call: once per iteration.
         if not self._is_released:
             self._is_wake_due = True
@@ -215,10 +230,10 @@ class RingLink:
             self._send_waiting()
 
     def _deliver(self) -> bool:
-        """Deliver frames for TURN_SECONDS at most; return whether the link is still open."""
+        """Deliver frames for RING_TURN_SECONDS at most; return whether the link is still open."""
         undelivered = self._undelivered
         clock = time.perf_counter
-        until_seconds = clock() + TURN_SECONDS
+        until_seconds = clock() + RING_TURN_SECONDS
         if not undelivered:
             try:
                 undelivered.extend(self._rings.consumer.pop_all(FRAMES_PER_POP))
@@ -242,7 +257,7 @@ class RingLink:
 
     @property
     def _is_waiting(self) -> bool:
-        return bool(self._backlog) or self._rings.producer.unsent_bytes > 0
+        return bool(self._queued) or self._rings.producer.unsent_bytes > 0
 
     def _push(self, payload: bytes) -> bool:
         """Push one frame; return False if there is no space. Invalid content ends the link."""
@@ -264,13 +279,13 @@ class RingLink:
     def _send_waiting(self) -> None:
         """Push waiting frames while there is space, and wake the other side."""
         producer = self._rings.producer
-        backlog = self._backlog
-        until_seconds = time.perf_counter() + TURN_SECONDS
+        queued = self._queued
+        until_seconds = time.perf_counter() + RING_TURN_SECONDS
         try:
             has_space = producer.advance()
             # The other side may take frames as fast as they are pushed, so the time is limited too.
-            while has_space and backlog and time.perf_counter() < until_seconds:
-                taken = producer.push_some(backlog)
+            while has_space and queued and time.perf_counter() < until_seconds:
+                taken = producer.push_some(queued)
                 has_space = taken > 0
                 self._remove_pushed(taken)
         except FrameError as error:
@@ -283,14 +298,14 @@ class RingLink:
             self._release()
 
     def _remove_pushed(self, count: int) -> None:
-        """Remove the first frames of the backlog, which are in the ring now."""
-        backlog = self._backlog
-        if count == len(backlog):
-            backlog.clear()
-            self._backlog_bytes = 0
+        """Remove the first queued frames, which are in the ring now."""
+        queued = self._queued
+        if count == len(queued):
+            queued.clear()
+            self._queued_bytes = 0
             return
         for _ in range(count):
-            self._backlog_bytes -= len(backlog.popleft()) + FRAME_OVERHEAD_BYTES
+            self._queued_bytes -= len(queued.popleft()) + FRAME_OVERHEAD_BYTES
 
     def _wait_for_space(self) -> None:
         """Send the rest when the other side has taken frames, or at the next check for space.
@@ -310,8 +325,8 @@ class RingLink:
 
     def _drop_waiting(self) -> None:
         """Drop the waiting frames: the other side is gone."""
-        self._backlog.clear()
-        self._backlog_bytes = 0
+        self._queued.clear()
+        self._queued_bytes = 0
         self._rings.producer.drop_rest()
 
     def _release(self) -> None:
@@ -322,8 +337,8 @@ class RingLink:
         self._is_closing = True
         self._is_wake_due = False
         self._undelivered.clear()
-        self._backlog.clear()
-        self._backlog_bytes = 0
+        self._queued.clear()
+        self._queued_bytes = 0
         if self._space_timer is not None:
             self._space_timer.cancel()
         self._loop.remove_reader(self._end.event_descriptor)

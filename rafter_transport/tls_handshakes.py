@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     import asyncio
 
-TURN_SECONDS: Final = 0.005
+HANDSHAKES_TURN_SECONDS: Final = 0.005
 _HELLO_BYTES_MAX: Final = 16 << 10
 
 
@@ -52,7 +52,7 @@ class TlsHandshakes:
         end of the stream must not overtake it.
         """
         self._schedule()
-        if not (self._hellos or self._later) and self._spent_seconds < TURN_SECONDS:
+        if not (self._hellos or self._later) and self._spent_seconds < HANDSHAKES_TURN_SECONDS:
             self._run(process, data)
             return
         queue = self._hellos if is_hello or transport in self._hellos else self._later
@@ -76,7 +76,7 @@ class TlsHandshakes:
 
     def _turn(self) -> None:
         self._is_scheduled, self._spent_seconds = False, 0.0
-        while (self._hellos or self._later) and self._spent_seconds < TURN_SECONDS:
+        while (self._hellos or self._later) and self._spent_seconds < HANDSHAKES_TURN_SECONDS:
             self._schedule()
             self._step()
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from rafter_core.slices import (
+    SLICES_TURN_SECONDS,
     STEPS_PER_SLICE,
     STEPS_PER_TURN,
-    TURN_SECONDS,
     Slices,
     Work,
     freeing,
@@ -168,7 +168,9 @@ def test_a_slice_ends_after_the_command_that_fills_it() -> None:
 
 def test_a_turn_ends_when_its_time_is_over_but_does_a_slice_in_any_case() -> None:
     loop, done = Loop(), list[str]()
-    loop.slices = Slices(loop._call_soon, loop.errors.append, lambda: 2 * TURN_SECONDS * len(done))
+    loop.slices = Slices(
+        loop._call_soon, loop.errors.append, lambda: 2 * SLICES_TURN_SECONDS * len(done)
+    )
     loop.begin("a", 3, done)
     counts = [len(done)]
     while loop.turn():
@@ -179,7 +181,7 @@ def test_a_turn_ends_when_its_time_is_over_but_does_a_slice_in_any_case() -> Non
 def test_garbage_collection_counts_against_the_iteration_budget() -> None:
     loop, done, collections = Loop(), list[str](), list[str]()
     loop.slices = Slices(
-        loop._call_soon, loop.errors.append, lambda: TURN_SECONDS * len(collections)
+        loop._call_soon, loop.errors.append, lambda: SLICES_TURN_SECONDS * len(collections)
     )
     loop.begin("a", 100, done)
     loop.turn()

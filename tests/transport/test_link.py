@@ -193,7 +193,7 @@ def test_other_callbacks_have_their_turn_while_a_link_reads(
     loop_kind: str, turn_seconds: float, frames_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without it uvloop reads on for as long as there is something, up to 32 times."""
-    monkeypatch.setattr(link_module, "TURN_SECONDS", turn_seconds)
+    monkeypatch.setattr(link_module, "DELIVERY_TURN_SECONDS", turn_seconds)
 
     async def main() -> None:
         loop = asyncio.get_running_loop()

@@ -10,7 +10,7 @@ from typing import Any
 import trustme
 
 from rafter_transport.tls import PeerTls, TlsContexts, TlsFiles
-from rafter_transport.tls_handshakes import TURN_SECONDS, TlsHandshakes
+from rafter_transport.tls_handshakes import HANDSHAKES_TURN_SECONDS, TlsHandshakes
 
 DAY = dt.timedelta(days=1)
 
@@ -105,7 +105,7 @@ class SlowSignatures:
     def _sign(self, *_: object) -> None:
         self.iterations.append(self._iteration)
         asyncio.get_running_loop().call_soon(self._iterated)
-        time.sleep(1.1 * TURN_SECONDS)  # A slow signature blocks the loop for real.
+        time.sleep(1.1 * HANDSHAKES_TURN_SECONDS)  # A slow signature blocks the loop for real.
 
     def _iterated(self) -> None:
         self._iteration += 1

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.sessions.session import BatchStatus
-from rafter_core.slices import TURN_SECONDS, Slices
+from rafter_core.slices import SLICES_TURN_SECONDS, Slices
 from rafter_core.state_machine import Update
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.key_watch import CacheOwners, KeyEvents, KeyWatch
@@ -62,7 +62,7 @@ def image(machine: KeyValueMachine) -> bytes:
 def slices_late_after(commands: int, call_soon: Callable[[Any], object] = print) -> Slices:
     """Return slices whose clock advances on each read, to limit the commands per iteration."""
     looks = count()
-    slices = Slices(call_soon, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
+    slices = Slices(call_soon, print, lambda: next(looks) * SLICES_TURN_SECONDS / (commands - 0.5))
     slices.give_time()
     return slices
 
