@@ -39,8 +39,8 @@ class RingLink:
 
     While frames come, the link polls the ring once in each loop iteration. After an iteration
     without frames it sleeps on its eventfd. It delivers for RING_TURN_SECONDS at a time, and at
-    least one frame. Frames that do not fit the ring wait here; the sender checks `pending_bytes` to limit
-    them.
+    least one frame. Frames that do not fit the ring wait here; the sender checks `pending_bytes`
+    to limit them.
     """
 
     __slots__ = (

@@ -10,10 +10,12 @@
 typedef struct lua_State State;
 typedef int (*LuaFunction)(State *);
 enum { LUA_NIL, LUA_BOOLEAN, LUA_NUMBER = 3, LUA_STRING, LUA_TABLE };
-enum { LUA_GLOBALS = -10002, LUA_GC_COUNT = 3 };
+enum { LUA_GLOBALS = -10002, LUA_GC_COUNT = 3, LUA_RUNTIME_ERROR = 2 };
 #define LUA_FUNCTIONS(X) \
+    X(void, concat, (State *, int)) \
     X(int, cpcall, (State *, LuaFunction, void *)) \
     X(void, createtable, (State *, int, int)) \
+    X(int, error, (State *)) \
     X(int, gc, (State *, int, int)) \
     X(void, getfield, (State *, int, const char *)) \
     X(int, gettop, (State *)) \
@@ -156,16 +158,21 @@ static int push_value(State *lua, PyObject *value, int depth) {
 /* Returns the Lua value of the object that its argument points to, or nil. */
 static int pusher(State *lua) { return push_value(lua, lua_touserdata(lua, 1), 0); }
 
-static int push_result(State *lua, PyObject *result) {
-    if (push_immediate(lua, result)) return 1;
+typedef enum { NOT_PUSHED, PUSHED, OVERFLOW_PUSHED } Pushed;
+
+static Pushed push_result(State *lua, PyObject *result) {
+    if (push_immediate(lua, result)) return PUSHED;
     lua_pushvalue(lua, PUSHER);
     lua_pushlightuserdata(lua, result);
-    return lua_pcall(lua, 1, 1, 0) == 0 && lua_type(lua, -1) != LUA_NIL;
+    int status = lua_pcall(lua, 1, 1, 0), type = lua_type(lua, -1);
+    if (status == LUA_RUNTIME_ERROR && type == LUA_STRING) return OVERFLOW_PUSHED;
+    return status == 0 && type != LUA_NIL ? PUSHED : NOT_PUSHED;
 }
 
 /* What Lua calls, without the GIL. */
 static int call(State *lua) {
-    int is_called = 0, is_pushed = 0;
+    int is_called = 0;
+    Pushed pushed = NOT_PUSHED;
     /* The function may use lupa, which knows of a coroutine only if it has made the call. */
     if (lua == lua_touserdata(lua, MAIN_THREAD) && lua_gc(lua, LUA_GC_COUNT, 0) < lua_tonumber(lua, HEAP_KB_MAX)) {
         PyGILState_STATE gil = PyGILState_Ensure();
@@ -176,14 +183,21 @@ static int call(State *lua) {
             Py_DECREF(arguments);
         }
         if (result) {
-            is_pushed = push_result(lua, result);
+            pushed = push_result(lua, result);
             Py_DECREF(result);
         } else {
             PyErr_Clear();
         }
         PyGILState_Release(gil);
     }
-    if (is_pushed) return 1;
+    if (pushed == PUSHED) return 1;
+    if (pushed == OVERFLOW_PUSHED) {
+        /* Lua reports a stack overflow only once. The sandbox replaces this position by the script's. */
+        lua_pushlstring(lua, "[C]:0: ", 7);
+        lua_pushvalue(lua, -2);
+        lua_concat(lua, 2);
+        return lua_error(lua);
+    }
     lua_pushnil(lua);
     lua_pushboolean(lua, is_called);
     return 2;

@@ -35,6 +35,8 @@ def attach(
       caller is a coroutine.
     - true: it has raised, or its result is not plain, or Lua had no memory for that.
 
+    A stack overflow is raised in Lua as usual.
+
     Returns an object that must be kept while Lua runs; None if the library, which is lupa's file,
     does not export the functions of Lua.
     """

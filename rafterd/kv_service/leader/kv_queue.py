@@ -237,7 +237,7 @@ class KvQueue(GroupService):
     def _may_propose(self) -> bool:
         return self.is_term_applied and (self.scripts is None or not self.scripts.is_evaluating)
 
-    def _begin_entry(self, first: Request) -> bool:
+    def _begin_entry(self, first: Request, now_ms: int, /) -> bool:
         self.entries.entry_keys = None
         # Refuse all overdue writes together. With one commit each, the queue would never drain.
         elapsed_ms = self._clock.elapsed_ms()
@@ -246,11 +246,11 @@ class KvQueue(GroupService):
                 has_begun = request is first and self._chunks is not None
                 if not has_begun and self.is_late(request):
                     refuse(request, NOT_STARTED)
-        return not first.has_scripts or self._evaluate(first)
+        return not first.has_scripts or self._evaluate(first, now_ms)
 
-    def _evaluate(self, first: Request) -> bool:
+    def _evaluate(self, first: Request, now_ms: int) -> bool:
         """Have the scripts at the head of the queue evaluated; return whether that is done."""
-        scripts, now_ms = self.scripts, self.now_ms()
+        scripts = self.scripts
         assert scripts is not None, "otherwise no request has scripts"
         if self.in_flight or not self._may_enter(first, [], now_ms):
             return False

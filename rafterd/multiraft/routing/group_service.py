@@ -337,10 +337,11 @@ class GroupService(ReplicaListener):
             return
         if not self._may_propose():
             return
-        if self._may_have_first_batch:
-            self._refuse_expired_sessions()
         while self._queued_writes and replica.proposals_count < self._entries_max():
-            if not self._form_entry():
+            now_ms = self.now_ms()
+            if self._may_have_first_batch and self._refuse_expired_sessions(now_ms):
+                continue
+            if not self._form_entry(now_ms):
                 return
         if self._queue and not self._queued_writes:
             self._start_reads()
@@ -384,16 +385,20 @@ class GroupService(ReplicaListener):
 
     # Writes -----------------------------------------------------------------------------------
 
-    def _refuse_expired_sessions(self) -> None:
-        """Refuse the first batches of sessions that the next entry would find expired.
+    def _refuse_expired_sessions(self, now_ms: int) -> bool:
+        """Refuse the first batches of sessions that have expired by then; return whether any had.
 
-        Such a repetition would run again, as the start of a new session. This is decided just
-        before the proposal: when it arrived, the first attempt may not have been applied here.
+        Such a repetition would run again, as the start of a new session. This is decided with the
+        entry's timestamp: when it arrived, the first attempt may not have been applied here.
         """
         firsts = [each for each in self._queue if each.batch.sequence == 1]
         self._may_have_first_batch = bool(firsts)
         # Later requests depend on an evaluated one, whose timestamp was fixed after this check.
-        expired = [each for each in firsts if not each.timestamp_ms and self._is_expired(each)]
+        expired = [
+            each
+            for each in firsts
+            if not each.timestamp_ms and self._is_expired(each.batch.session, now_ms)
+        ]
         for request in expired:
             if self._chunks is not None and self._chunks.asked is request.batch:
                 self._chunks = None
@@ -401,10 +406,9 @@ class GroupService(ReplicaListener):
             self.answer(request, ReplyStatus.EXPIRED)
         if expired:
             self._writes_ended(expired)
-            self._refuse_expired_sessions()  # others may have waited for their locks
+        return bool(expired)
 
-    def _is_expired(self, request: Request) -> bool:
-        session, now_ms = request.batch.session, self.now_ms()
+    def _is_expired(self, session: int, now_ms: int) -> bool:
         return self._machine.forgets(session, now_ms) or any(
             batch.session == session
             for entry in self.in_flight
@@ -432,7 +436,7 @@ class GroupService(ReplicaListener):
                 size_bytes += entry.size_bytes
         return count if size_bytes < ENTRIES_IN_FLIGHT_MAX * ENTRY_BYTES_MAX else 0
 
-    def _form_entry(self) -> bool:
+    def _form_entry(self, now_ms: int) -> bool:
         """Propose one entry from the head of the queue; return False if raft dropped it.
 
         Then its requests are back in the queue if an entry is in flight, at whose end they are
@@ -440,9 +444,9 @@ class GroupService(ReplicaListener):
         and after a chunk of it: the next follows in another round.
         """
         first = next(request for request in self._queue if not request.is_read)
-        if not self._begin_entry(first):
+        if not self._begin_entry(first, now_ms):
             return False
-        now_ms = first.timestamp_ms or self.now_ms()
+        now_ms = first.timestamp_ms or now_ms
         taken: list[Request] = []
         before: list[Request] = []
         writes: list[Request] = []
@@ -717,8 +721,8 @@ class GroupService(ReplicaListener):
     def _may_propose(self) -> bool:
         return self.is_term_applied
 
-    def _begin_entry(self, first: Request) -> bool:  # noqa: ARG002
-        """Return whether an entry may be formed now that begins with this write."""
+    def _begin_entry(self, _first: Request, _now_ms: int, /) -> bool:
+        """Return whether an entry with this timestamp may begin with this write."""
         return True
 
     def _may_enter(self, _request: Request, _writes: list[Request], _now_ms: int, /) -> bool:

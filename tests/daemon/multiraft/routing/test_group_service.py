@@ -4,6 +4,7 @@ import pytest
 
 from rafter_core import MessageKind
 from rafter_core.sessions.batch import unpack_payload
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.results import OUT_OF_MEMORY
 from rafter_transport.framing import MESSAGE_BYTES
 from rafterd.counters import Counter
@@ -179,6 +180,28 @@ def test_a_first_batch_that_is_repeated_an_hour_later_but_before_it_is_applied_r
     bench.acknowledge()
     assert ("again", ReplyStatus.EXPIRED, []) in bench.taken()
     assert bench.read("GET n") == [b"1"]
+
+
+def test_a_first_batch_that_is_repeated_just_as_its_session_expires_runs_once() -> None:
+    class Running(Bench):
+        step = 0.0
+
+        def __getattribute__(self, name):
+            if name == "now_seconds":  # time passes between two readings of the clock
+                vars(self)[name] += self.step
+            return super().__getattribute__(name)
+
+    for offset in range(-20, 20):
+        bench = Running().lead()
+        for step in (0.0, 0.0005):
+            bench.step = step
+            bench.put("write", [[b"INCR", b"n"]], [0], sequence=1)
+            bench.turn()
+            bench.acknowledge()
+            bench.step = 0.0
+            bench.now_seconds += IDLE_MILLISECONDS_MAX / 1000 + offset * 0.0005
+        bench.taken()
+        assert bench.read("GET n") == [b"1"]
 
 
 def test_a_repetition_joins_an_attempt_that_still_waits() -> None:

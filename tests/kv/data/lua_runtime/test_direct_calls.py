@@ -35,6 +35,24 @@ def test_generated_scripts_end_as_they_do_through_lupa():
     compare(range(150))
 
 
+@pytest.mark.parametrize("answer", [1, b"text", "+OK", [b"a"]])
+def test_endless_recursion_with_calls_is_a_stack_overflow_of_the_script(answer):
+    class Answering(ScriptCalls):
+        count = 0
+
+        def call(self, command):
+            self.count += 1
+            return answer
+
+    program = load_script(b"local function f() redis.call('c') return 1 + f() end return f()")
+    interpreter = Interpreter()
+    for calls in (Answering(), Answering()):
+        assert interpreter.run(program, [], [], calls).startswith(
+            "-ERR user_script:1: stack overflow script: "
+        )
+        assert 16_000 < calls.count <= 20_000
+
+
 @compiled
 def test_a_result_for_which_lua_has_no_memory_is_reported_and_released():
     exhaust_memory()
