@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -65,7 +66,7 @@ def test_a_cluster_is_upgraded_and_taken_back_under_load_without_a_hold(tmp_path
                     restart(cluster, node, packages)
                     for leader in (node, cluster[node.node % 3 + 1]):
                         move = ("leader", "move", "1", str(leader.node))
-                        wait_for(lambda move=move: cli_passes(cluster, *move), "it leads")
+                        wait_for(partial(cli_passes, cluster, *move), "it leads")
                         with connect(node.client_port, seconds=60) as client:
                             application.work(client)
                         assert_replicas_agree(cluster)

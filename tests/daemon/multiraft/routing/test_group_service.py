@@ -192,7 +192,8 @@ def test_a_first_batch_that_is_repeated_just_as_its_session_expires_runs_once() 
             return super().__getattribute__(name)
 
     for offset in range(-20, 20):
-        bench = Running().lead()
+        bench = Running()
+        bench.lead()
         for step in (0.0, 0.0005):
             bench.step = step
             bench.put("write", [[b"INCR", b"n"]], [0], sequence=1)
