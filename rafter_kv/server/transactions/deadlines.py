@@ -13,8 +13,8 @@ router's rules apply from there (`rafterd/kv_service/router/deadlines.py`).
 |   | and this shard committed within T |                    |                 | put off by 16 T   |
 | 4 | The same, without such a commit   | the scripts of a   | T               | until 3 T without |
 |   |                                   | bulk load          |                 | a commit          |
-| 5 | It has itself run for over T/2    | the transaction    | T               | 8 times, with 6   |
-| 6 | It has run, and begins to commit  | the scripts of a   | T               | 8 times, with 5   |
+| 5 | It has itself run for over T/2    | the transaction    | T               | 8 times in all for|
+| 6 | It has run, and begins to commit  | the scripts of a   | T               | rows 5 and 6      |
 |   |                                   | bulk load          |                 |                   |
 | 7 | It is large, and has been divided | the transaction    | T               | once per division |
 | 8 | A phase of a backup or of a large | that commit        | T, at least 4 s | its phases; the   |

@@ -9,6 +9,10 @@ A working leader sends a *keepalive* every 0.1 s, which names the command that i
 command's connection is its *owner*. A keepalive that names another command than the last one shows
 *progress*. `backlog.py` defines a *backlog*, and `overload/bulk_load.py` a *bulk load*.
 
+A *route* is this shard's queue for one group. A *detour* is a further one for connections that wait
+for locks, and a *lane* one for a transaction. A *page* is a part of a long reply. To *recall* a
+batch is to have its leader give it back unexecuted, and an *inquiry* asks what became of a pop.
+
 | #  | Event                          | Who gets time       | How much       | Upper bound         |
 |----|--------------------------------|---------------------|----------------|---------------------|
 | 1  | A command enters a route       | the command         | T              | once                |
@@ -29,11 +33,13 @@ command's connection is its *owner*. A keepalive that names another command than
 |    | batch                          | are queued again    |                | of the last progress|
 | 11 | An overdue batch waits for     | a bulk load, or a   | until it is    | 1.5 T or T after it |
 |    | locks                          | batch of a backlog  | recalled       | was formed          |
-| 12 | A command is rerouted          | a bulk load         | T              | once per rerouting  |
+| 12 | A command is rerouted          | a bulk load, a read,| T              | once per rerouting  |
+|    |                                | and those held back |                |                     |
+|    |                                | behind the first    |                |                     |
 | 13 | A deferred read waits for      | it, and the later   | T              | until its client    |
 |    | client memory                  | ones of its client  |                | reads or closes     |
-| 14 | A step of a transaction is     | the step            | the deadline of| at least 0.5 s; T   |
-|    | sent on a lane                 |                     | its transaction| if it has none left |
+| 14 | A step of a transaction is     | the step            | the deadline of| at least 0.5 s or T;|
+|    | sent on a lane                 |                     | its transaction| T if none is left   |
 | 15 | A blocking pop times out       | its inquiry         | 5 minutes      | once                |
 | 16 | The leader begins a command    | queued writes that  | 15/16 T, at    | while progress      |
 |    |                                | it cannot hand back | the leader     | lasts               |
@@ -45,8 +51,8 @@ not -TIMEOUT. Transactions have their own table: `rafter_kv/server/transactions/
 
 So how long may a pipelined INCR wait behind slow scripts?
 
-- Behind a script of its own connection: until that ends (row 3). The CPU limit of scripts bounds
-  this. The client asked for the wait, and an error would leave the script's outcome unknown.
+- Behind a script of its own connection: until that ends (row 3). `client.script_cpu_seconds`
+  bounds this. The client asked for the wait, and an error would leave the script's outcome unknown.
 - Behind one script of another connection: T, since nothing shows progress. It then gets -BUSY, or
   -TIMEOUT if it is already in the script's batch or entry, or in a later one (`bystanders.py`). A
   bulk load that was queued when progress stopped gets T once more (row 9).
