@@ -157,6 +157,9 @@ class Endpoint:
     def pending_bytes(self, _node: int, _shard: int, /) -> int:
         return 0
 
+    def pulse(self, _node: int, _shard: int, /) -> None:
+        """Do nothing: the fabric decides which links are up."""
+
     def has_pending(self, _node: int, _shard: int) -> bool:
         """Whether items wait to leave: what is posted here is on its way at once."""
         return False

@@ -38,6 +38,9 @@ class ReplyLinks(PeerLinks, Protocol):
     def is_up(self, node: int, shard: int) -> bool:
         """Whether items can be posted to this shard."""
 
+    def pulse(self, node: int, shard: int, /) -> None:
+        """Dial this shard, if its link is down."""
+
     def has_pending(self, node: int, shard: int) -> bool:
         """Whether items wait to leave for this shard: there will be more space than now."""
 
@@ -146,6 +149,7 @@ class ReplySender(ReplyWriter):
         has_sent = False
         for place, waiting in list(self._waiting.items()):
             if not self._links.is_up(*place):
+                self._links.pulse(*place)  # the dialling ends if that node changes its version
                 continue
             while waiting:
                 rest = self._post(*place, waiting[0])

@@ -20,12 +20,14 @@ class Links:
     def __init__(self) -> None:
         self.up: set[tuple[int, int]] = set()
         self.result_bytes_max = 1 << 30
+        self.dialled: set[tuple[int, int]] = set()
         self.is_full = False
         self.levels = {2: 7}
         self.posted: list[tuple[int, int, Reply]] = []
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
         assert channel is Channel.REPLY
+        self.pulse(node, shard)
         size = sum(len(result) for result in item[4] if type(result) is bytes)
         if (node, shard) not in self.up or size > self.result_bytes_max or self.is_full:
             return False
@@ -34,6 +36,9 @@ class Links:
 
     def flush(self) -> None:
         raise AssertionError("answers leave with the engine's flush")
+
+    def pulse(self, node: int, shard: int) -> None:
+        self.dialled.add((node, shard))
 
     def is_up(self, node: int, shard: int) -> bool:
         return (node, shard) in self.up
@@ -75,6 +80,18 @@ def test_an_answer_waits_until_the_link_it_dials_is_up() -> None:
     links.up.add((2, 1))
     answers.link_changed(2, 1, is_up=True)
     assert links.posted == [(2, 1, _reply(7, [b"value"]))]
+
+
+def test_a_link_is_dialled_again_if_its_node_is_upgraded_while_answers_wait() -> None:
+    links = Links()
+    answers = reply_sender(links)
+    answers.write(REQUEST, _reply(7, [b"value"]))
+    links.dialled.clear()  # as in `RemoteLinks.take_hello`
+    answers.write(REQUEST, _reply(8, [b"value"]))
+    answers.send_waiting()
+    links.up |= links.dialled
+    answers.send_waiting()
+    assert [reply.ticket for _, _, reply in links.posted] == [7, 8]
 
 
 def test_an_answer_is_sent_once() -> None:
