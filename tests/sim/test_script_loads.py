@@ -31,10 +31,11 @@ def test_loads_of_slow_scripts_get_no_error_and_cause_none(cluster, keys):
     assert ask(cluster, 1, "GET done") == ["36"]
 
 
-def test_contended_loads_beside_a_distant_node_only_wait(cluster):
+@pytest.mark.parametrize("seconds", [0.1, 0.15])
+def test_contended_loads_beside_a_distant_node_only_wait(cluster, seconds):
     delay, far = cluster.network._delay, cluster.nodes[3].host
     links = [{far, cluster.nodes[node].host} for node in (1, 2)]
-    cluster.network._delay = lambda *ends: 0.1 if {*ends} in links else delay(*ends)
+    cluster.network._delay = lambda *ends: seconds if {*ends} in links else delay(*ends)
     work = [script(0.02)] * 3 + multi(script(0.02)) * 3 + [script(0.02, *ACROSS)] * 3
     loaders = Application(cluster, "loader")
     for _ in range(12):
