@@ -37,13 +37,16 @@ CALLS = [
 ]  # fmt: skip
 SHOW = """
 local function show(value, depth)
-  if type(value) ~= 'table' or depth > 12 then return type(value) .. tostring(value) end
+  if type(value) ~= 'table' or depth > 12 or value == _G then
+    return type(value) .. tostring(value)
+  end
   local parts = {#value}
   for key, item in pairs(value) do parts[#parts + 1] = show(key, 0) .. show(item, depth + 1) end
   return table.concat(parts, ' ')
 end
 """
-"""Shows what depends on how a table was built: its length and the order of its keys."""
+"""Shows what depends on how a table was built: its length and the order of its keys. That of the
+globals depends on earlier scripts."""
 
 
 def script_of(generator: random.Random) -> bytes:
