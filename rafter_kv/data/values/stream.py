@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rafter_core.slices import as_list
 from rafter_kv.data.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.data.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
 from rafter_kv.data.values.entry_chunk import EntryChunk, pack_fields, unpack_fields
@@ -109,7 +110,7 @@ class Stream(Collection):
         assert entry_id > self.last_id, "IDs grow"
         if entry_id <= self._skipped_id:  # after XSETID, a pending entry may exist again
             self._drop_queues()
-        self.entries.append(entry_id, fields if isinstance(fields, list) else [*fields])
+        self.entries.append(entry_id, as_list(fields))
         self.last_id = entry_id
         self.added_count += 1
 

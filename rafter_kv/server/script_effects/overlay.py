@@ -19,7 +19,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL
 from rafter_core.long_bytes import pack_array
-from rafter_core.slices import Incremental, finish
+from rafter_core.slices import Incremental, as_list, finish
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -581,7 +581,7 @@ class _View(OverlayView):
 
 def size_of(command: Arguments) -> int:
     """Return a write's size for the limits on written bytes."""
-    arguments: list[bytes] = command if isinstance(command, list) else [*command]
+    arguments = as_list(command)
     size_bytes = ARGUMENT_BYTES * len(arguments)
     for argument in arguments:
         size_bytes += len(argument)
