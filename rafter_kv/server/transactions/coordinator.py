@@ -68,7 +68,7 @@ class Coordinator:
         self._costs = self._queue.pace.costs
         self._interactive = InteractiveCommits(environment, deadlines, self._costs)
         self._reads = VersionedReads(
-            front_end, deadlines, self._lock_read, self._settle, self._keep_deadline, call_later
+            front_end, deadlines, self._lock_changing, self._settle, self._keep_deadline, call_later
         )
         self.keep_deadline: Callable[[int, CommandSource, float], None] | None = None
         """Gives the commands that a source has just submitted to a group an earlier deadline."""
@@ -264,6 +264,17 @@ class Coordinator:
             division.succeed()
 
     # With locks -------------------------------------------------------------------------------
+
+    def _lock_changing(self, request: ReadRequest) -> None:
+        """Read keys that keep changing. Small reads lock them in memory, for a few round trips.
+
+        Logged locks last for three commits, and the next reads of those keys would wait for them.
+        """
+        if request.is_small:
+            request.transaction.is_interactive = True
+            self._queue.add(Member(request.transaction, None))
+        else:
+            self._lock_read(request)
 
     def _lock_read(self, request: ReadRequest) -> None:
         if isinstance(request, DividedRequest):

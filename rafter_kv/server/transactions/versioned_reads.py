@@ -43,6 +43,9 @@ if TYPE_CHECKING:
 
 ATTEMPTS_MAX: Final = 4
 """A small request whose keys change in so many attempts takes locks."""
+_REPEATING_SHARE: Final = 1 / 8
+"""So does one that meets a conflict after this much of the timeout. Its rounds probably wait for
+the locks of writers, and unlike a lock of its own they keep no place in the queue."""
 _ROUND_BYTES: Final = 64 << 10
 """Requests of this size in sum do not wait for the round in flight."""
 _PATIENCE_ROUNDS: Final = 4
@@ -309,5 +312,7 @@ class VersionedReads:
         # The first attempt may have checked against old versions, or none.
         if request.attempts > 1 and len({*changes}.intersection(request.changes)) > 1:
             return False  # several keys keep changing, so more rounds would be in vain
-        has_attempts = request.is_small and request.attempts < ATTEMPTS_MAX
-        return has_attempts and not self._deadlines.has_waited(request.transaction)
+        deadlines = self._deadlines
+        spent_seconds = deadlines.timeout_seconds - deadlines.left_seconds(request.transaction)
+        has_time = spent_seconds < _REPEATING_SHARE * deadlines.timeout_seconds
+        return has_time and request.is_small and request.attempts < ATTEMPTS_MAX

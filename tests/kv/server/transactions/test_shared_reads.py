@@ -6,6 +6,7 @@ import pytest
 
 from rafter_core.features import SHARED_READS_LEVEL
 from rafter_kv.data.machine.steps import DECIDE, VERSION
+from rafter_kv.data.script_requests import OPEN
 from rafter_kv.data.state.watched_keys import LIST_CHANGES
 from rafter_kv.results import WRONG_TYPE
 from rafter_kv.slots import slot_of
@@ -78,7 +79,7 @@ def test_one_key_that_keeps_changing_costs_two_rounds_and_no_locks() -> None:
         clients[0].run("SET a new")
         assert gathered(clients, ["MGET a {a}x b"]) == [[[b"new", None, None]]]
         assert checked(clients[0]) == sorted([b"a", b"{a}x", b"b"] * 2)
-        assert not clients[0].requests(DECIDE)
+        assert not clients[0].lanes.traffic
 
 
 @pytest.mark.parametrize("other", [b"a", b"b"])
@@ -89,7 +90,8 @@ def test_two_reads_of_changing_keys_send_only_their_request_to_the_locks(other: 
         replies = gathered(clients, ["MGET {a}x c"], [f"MGET a {other.decode()} {{c}}x"])
         assert replies == [[[None, None]], [[b"new", b"new", None]]]
         assert checked(clients[0]) == sorted([b"{a}x", b"c", *[b"a", other, b"{c}x"] * 4])
-        assert len(clients[0].requests(DECIDE)) == 1
+        assert len({head[1] for _, head in clients[0].requests(OPEN)}) == 1
+        assert not clients[0].requests(DECIDE)
 
 
 def test_a_single_write_of_several_keys_sends_no_reader_to_the_locks() -> None:
@@ -105,7 +107,28 @@ def test_a_single_write_of_several_keys_sends_no_reader_to_the_locks() -> None:
 
         front.submit = interrupted
         assert client.run("MGET a b") == [b"new", b"new"]
-        assert not client.requests(DECIDE)
+        assert not client.lanes.traffic
+
+
+@pytest.mark.parametrize(("used_share", "takes_locks"), [(0.1, False), (0.2, True)])
+def test_a_read_that_has_waited_takes_locks_after_its_first_conflict(
+    used_share: float, takes_locks: bool
+) -> None:
+    with connected() as client:
+        front: Any = client.front
+        submit, writes, deadlines = front.submit, [b"a", b"b"], front.coordinator.deadlines
+
+        def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+            while writes and command[0] == VERSION and command[1]:
+                later = deadlines.now_seconds() + used_share / 2 * deadlines.timeout_seconds
+                deadlines.now_seconds = lambda now=later: now
+                key = writes.pop()
+                front.execute(front.group_by_slot[slot_of(key)], [b"SET", key, b"new"], 0)
+            submit(group, command, *rest)
+
+        front.submit = interrupted
+        assert client.run("MGET a b") == [b"new", b"new"]
+        assert bool(client.requests(OPEN)) == takes_locks
 
 
 def test_a_key_that_changes_in_the_second_round_is_not_mixed_with_a_newer_one() -> None:
