@@ -51,7 +51,6 @@ _FIELDS: Final = struct.Struct("<4I9Q")
 _CHECKSUM: Final = struct.Struct("<Q")
 # Compiled code would look up an imported name or a method at each call.
 _pack_fields: Final[Any] = _FIELDS.pack
-_pack_checksum: Final[Any] = _CHECKSUM.pack
 _digest: Final[Any] = xxh3_64_intdigest
 _FIELDS_BYTES: Final = _FIELDS.size
 assert _FIELDS_BYTES + _CHECKSUM.size == PREFIX_BYTES
@@ -147,13 +146,13 @@ def encode_prefix(
         _body_checksum(body, checksum_seed),
     )
     checksum: int = _digest(fields, checksum_seed)
-    packed: bytes = _pack_checksum(checksum)
-    return fields + packed, checksum
+    return fields + checksum.to_bytes(8, "little"), checksum
 
 
 def _body_checksum(body: Body, seed: int) -> int:
     if not isinstance(body, LongBytes):
-        return int(_digest(body, seed))
+        checksum: int = _digest(body, seed)
+        return checksum
     digest = xxh3_64(seed=seed)
     for chunk in body.chunks:
         digest.update(chunk)

@@ -130,8 +130,9 @@ class DeferredReads:
             total_bytes = size_bytes if outbound.is_unit else BATCH_REPLY_BYTES
             if self._buggify("router.small_replies"):
                 size_bytes = 1
-            outbound.limit = ReplyLimit(size_bytes, total_bytes, final + granted)
             outbound.final_positions = {*final, *shared} if final or shared else ()
+            final += granted
+            outbound.limit = ReplyLimit(size_bytes, total_bytes, final)
 
     def requeue(self, outbound: KvBatch, results: list[Any], now_seconds: float) -> set[int]:
         """Queue the reads that an answered batch has deferred again; return their positions."""

@@ -20,6 +20,7 @@ from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
+from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.search import INDEX_POSITIONS
@@ -252,7 +253,7 @@ class CommandDispatcher:
 
     def _choose_order(self, connection: ClientConnection) -> int:
         """Set `order`, and return the only group of the cluster, or 0."""
-        groups = connection.front_end.groups
+        groups = as_list(connection.front_end.groups)
         count = len(groups)
         if count > 1 and is_ordered(connection):
             if self.order is None:

@@ -419,7 +419,7 @@ class Replica:
             if proposals and proposals[0][0] <= entry.index:
                 index, term, proposal = proposals[0]
                 if index != entry.index or term != entry.term:
-                    proposals.pop(0)
+                    del proposals[0]
                     proposal.lost()
                     proposal = None
             if proposal is None:
@@ -446,7 +446,7 @@ class Replica:
             if not results:
                 self._is_begun = True
                 return position
-            proposals.pop(0)
+            del proposals[0]
             proposal.applied(results[0])
             if self.slow_reads:
                 return position + 1
