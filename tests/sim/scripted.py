@@ -84,6 +84,29 @@ def ask(cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT) -> li
     return send(cluster, node, *lines, port=port)()
 
 
+def repeat(cluster: Cluster, node: int, seconds: float, *lines: str) -> Callable[[], list[str]]:
+    """Keep sending a pipeline for some time. The result waits for the end, and returns errors."""
+    errors: list[str] = []
+    end_seconds = cluster.world.now + seconds
+
+    async def talk() -> None:
+        address = cluster.nodes[node].host, CLIENT_PORT
+        with contextlib.closing(await Connection.open(address)) as connection:
+            while cluster.world.now < end_seconds:
+                connection.send([tuple(line.encode().split()) for line in lines])
+                replies = [await connection.receive(20.0) for _ in lines]
+                errors.extend(str(each) for each in replies if isinstance(each, Exception))
+
+    task = cluster._make_loop("of a test").create_task(talk())
+
+    def wait() -> list[str]:
+        cluster.world.wait(60.0, task.done)
+        task.result()
+        return errors
+
+    return wait
+
+
 def let_pass(cluster: Cluster, seconds: float) -> None:
     cluster.world.run_until(cluster.world.now + seconds)
 

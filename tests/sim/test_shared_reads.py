@@ -8,7 +8,7 @@ from tests.sim.campaign import Summary, run_seed
 from tests.sim.migrator import COMMITTED
 from tests.sim.plans import Plan, small_with_migrations, with_readers
 from tests.sim.readers import READ
-from tests.sim.scripted import ask, let_pass, scripted, send
+from tests.sim.scripted import ask, let_pass, repeat, scripted, send
 from tests.support.scale import scaled
 
 
@@ -48,6 +48,27 @@ def test_a_group_without_a_leader_delays_only_the_reads_that_need_it() -> None:
             assert world.now - began <= seconds_max
             waiting += reads[1::2]
         assert all(each()[0].startswith("CLUSTERDOWN") for each in waiting)
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_reads_that_take_locks_when_a_group_is_lost_fail_no_other_client(seed: int) -> None:
+    with scripted(replication=1, groups=3, seed=seed) as cluster:
+        nodes = cluster.nodes
+        leaders = {g: each for each in nodes for g in nodes[each].shards[0].services.host.services}
+        node = leaders[1]
+        reads = [[f"GET {{{tag}}}{number}" for tag in "bca"] for number in range(80)]
+        others = [repeat(cluster, node, 0.05, *lines[:2]) for lines in reads[:4]]
+        needy = [repeat(cluster, node, 0.05, *lines) for lines in reads[4:]]
+        for group, tag in [(1, "b"), (2, "c")] * 3:
+            pairs = [f"{{{tag}}}{number} 1" for number in range(len(reads))]
+            needy.append(repeat(cluster, leaders[group], 0.05, " ".join(["MSET", *pairs])))
+        let_pass(cluster, 0.03)
+        nodes[leaders[3]].is_kept_down = True
+        nodes[leaders[3]].kill()
+        let_pass(cluster, 0.03)
+        rename = send(cluster, node, "SET {b}old 1", "RENAME {b}old {c}new")
+        errors = [each() for each in [*others, *needy]]
+        assert (rename(), errors[: len(others)]) == (["OK", "OK"], [[]] * len(others))
 
 
 def test_a_huge_value_reaches_its_readers_and_fails_no_other() -> None:

@@ -58,6 +58,7 @@ LINGER_MS_MAX: Final = 10
 
 Otherwise the clients would form two halves that take turns."""
 _TICK_SECONDS: Final = 0.1
+_SPARE_PART: Final = 4
 _WIDE_PART: Final = 3
 """Writes that use less than one in so many groups rarely find a common coordinator group."""
 _SCATTERED_PART: Final = 3
@@ -225,6 +226,11 @@ class ContentionQueue:
         self._usual_ticks = 0
         self.distances = Distances()
         self._distant: set[int] = set()
+
+    @property
+    def has_spare_rounds(self) -> bool:
+        """Whether a transaction may take an interactive round although it does not need one."""
+        return len(self._interactive) < INTERACTIVE_ROUNDS_MAX // _SPARE_PART
 
     def add(self, member: Member) -> None:
         """Take a transaction. A stale watcher is rejected by a read, so that it takes no locks."""

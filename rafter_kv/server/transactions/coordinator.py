@@ -270,9 +270,10 @@ class Coordinator:
 
         Logged locks last for three commits, and the next reads of those keys would wait for them.
         """
-        if request.is_small:
-            request.transaction.is_interactive = True
-            self._queue.add(Member(request.transaction, None))
+        if request.is_small and self._queue.has_spare_rounds:
+            member = Member(request.transaction, None)
+            member.pool = b""  # no member can leave an interactive commit that waits for its locks
+            self._queue.add(member)
         else:
             self._lock_read(request)
 
