@@ -36,6 +36,7 @@ SPREAD_RATIO_MIN = 0.9
 """Smaller differences between spread clients and those at the leader are noise."""
 
 Results = dict[tuple[str, str, str], Result]
+Runs = dict[tuple[str, str, str], list[Result]]
 
 
 def main() -> None:
@@ -54,12 +55,13 @@ def main() -> None:
     options = parser.parse_args()
     shards = max(LAYOUTS[name].nodes * LAYOUTS[name].shards for name in options.layouts)
     slowdown = options.slowdown or needed_slowdown(shards, len(os.sched_getaffinity(0)))
-    results = _run(options, slowdown)
+    measured = _run(options, slowdown)
+    results = {key: median_low(found) for key, found in measured.items()}
     kind = "Real cores" if slowdown == 1 else f"Emulation: cores {slowdown} times slower"
     runs = "one run each" if options.rounds == 1 else f"medians of {options.rounds} runs"
     used = max(result.real_cores for result in results.values())
     note = f"{kind}; {runs}. Nodes and clients share {machine()}; the nodes used up to {used:.1f}."
-    text = table(results, note)
+    text = table(measured, note)
     others = max(result.other_cores for result in results.values())
     if others > OTHER_SHARE_MAX * len(os.sched_getaffinity(0)):
         print(text)
@@ -89,18 +91,22 @@ def slower_when_spread(results: Results) -> list[str]:
     ]
 
 
-def table(results: Results, note: str) -> str:
-    """Return the rates in Markdown, each with its number of groups."""
-    loads, layouts, kinds = ([*dict.fromkeys(names)] for names in zip(*results, strict=True))
+def table(runs: Runs, note: str) -> str:
+    """Return the median rates in Markdown, each with the range of its runs and its groups."""
+    loads, layouts, kinds = ([*dict.fromkeys(names)] for names in zip(*runs, strict=True))
     rows = []
     for load in loads:
         for clients in kinds:
-            found = [results.get((load, layout, clients)) for layout in layouts]
-            cells = [
-                f"{round(each.rate, -2):,.0f} ({each.groups})" if each else "" for each in found
-            ]
-            rows.append([f"{load}, {clients}", *cells])
-    return markdown(["commands per second (groups)", *map(_label, layouts)], rows, note)
+            found = [runs.get((load, layout, clients)) for layout in layouts]
+            rows.append([f"{load}, {clients}", *[_cell(each) if each else "" for each in found]])
+    return markdown(
+        ["1,000 commands per second (range; groups)", *map(_label, layouts)], rows, note
+    )
+
+
+def _cell(runs: list[Result]) -> str:
+    middle, lowest, highest = median_low(runs), min(runs).rate / 1000, max(runs).rate / 1000
+    return f"{middle.rate / 1000:.1f} ({lowest:.1f}-{highest:.1f}; {middle.groups})"
 
 
 def _label(name: str) -> str:
@@ -110,7 +116,7 @@ def _label(name: str) -> str:
     return f"{shards} shard{'s' * (shards > 1)}"
 
 
-def _run(options: argparse.Namespace, slowdown: int) -> Results:
+def _run(options: argparse.Namespace, slowdown: int) -> Runs:
     """Run the loads in turn on each layout, which keeps the groups of the earlier ones."""
     runs = defaultdict(list)
     cases = [
@@ -130,7 +136,7 @@ def _run(options: argparse.Namespace, slowdown: int) -> Results:
                     result = servers.measure(LOADS[load], options.seconds, options.settle)
                     runs[load, name, clients].append(result)
                     print(f"{_label(name)}, {clients} {load}: {result}", file=sys.stderr)
-    return {key: median_low(found) for key, found in runs.items()}
+    return runs
 
 
 if __name__ == "__main__":

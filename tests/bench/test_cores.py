@@ -46,7 +46,8 @@ def test_the_table_the_plot_and_the_verdict_show_slow_spread_clients() -> None:
         ("SET", "3x4 spread", "cluster"): Result(6000, 12, 1),
     }
     assert slower_when_spread(results) == ["SET of plain clients"]
-    assert "| SET, plain | 4,000 (2) | 2,000 (3) |" in table(results, "")
+    runs = {key: [Result(9000, 1, 1), each, Result(500, 1, 1)] for key, each in results.items()}
+    assert "| SET, plain | 4.0 (0.5-9.0; 2) | 2.0 (0.5-9.0; 3) |" in table(runs, "")
     image = ET.fromstring(plot({key: each.rate for key, each in results.items()}, "Emulation"))
     assert {"Emulation", "1.0", "0.5", "1.5"} <= {element.text for element in image}
 
