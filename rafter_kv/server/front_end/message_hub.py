@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
@@ -339,13 +339,17 @@ class MessageQueue:
             self.size_bytes -= size_bytes
 
 
+_Clients: TypeAlias = dict[Subscriber, ClientSubscriptions | None]
+"""The subscribers of a name, each with the `subscriptions` that it had when it was entered."""
+
+
 class Subscriptions:
     """By kind and name, the connections that subscribed, in the order of subscription."""
 
     __slots__ = ("_clients", "_matchers")
 
     def __init__(self) -> None:
-        self._clients: list[dict[bytes, dict[Subscriber, None]]] = [{} for _ in range(KINDS)]
+        self._clients: list[dict[bytes, _Clients]] = [{} for _ in range(KINDS)]
         self._matchers: dict[bytes, Matcher] = {}
 
     @property
@@ -362,9 +366,9 @@ class Subscriptions:
         """Enter a connection; return whether the name had no subscriber before."""
         clients = self._clients[kind].get(name)
         if clients is not None:
-            clients[connection] = None
+            clients[connection] = connection.subscriptions
             return False
-        self._clients[kind][name] = {connection: None}
+        self._clients[kind][name] = {connection: connection.subscriptions}
         if kind == PATTERN:
             self._matchers[name] = compile_pattern(name)
         return True
@@ -452,7 +456,10 @@ def _patterns_per_page(channel: bytes) -> int:
     return 1 + _MATCHED_BYTES_PER_PAGE // (16 + len(channel))
 
 
-def _push(clients: dict[Subscriber, None], push: Push) -> int:
-    for client in clients:
-        client.push(push.encoded(client.protocol))
-    return len(clients)
+def _push(clients: _Clients, push: Push) -> int:
+    count = 0
+    for client, own in clients.items():
+        if client.subscriptions is own:  # otherwise it was forgotten, and awaits its removal
+            client.push(push.encoded(client.protocol))
+            count += 1
+    return count

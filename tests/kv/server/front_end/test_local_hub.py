@@ -50,6 +50,19 @@ def test_a_connection_with_many_subscriptions_is_forgotten_in_slices() -> None:
     assert hub.subscriptions.names(CHANNEL) == [last]
 
 
+def test_a_connection_gets_no_message_while_it_is_being_forgotten() -> None:
+    hub, client = Noted(), Listener()
+    for number in range(2 * STEPS_PER_TURN):
+        hub.subscribe(client, CHANNEL, b"%d" % number)
+    hub.subscribe(client, CHANNEL, b"news")
+    hub.subscribe(client, PATTERN, b"n*")
+    hub.forget(client)
+    assert hub.subscriptions.deliver(CHANNEL, b"news", b"missed") == 0
+    hub.subscribe(client, CHANNEL, b"news")
+    assert hub.subscriptions.deliver(CHANNEL, b"news", b"x") == 1
+    assert client.pushed == [b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\nx\r\n"]
+
+
 def test_many_names_are_searched_in_slices_and_encoded_as_the_client_takes_them() -> None:
     hub, client = Noted(), Listener()
     names = [b"%d" % number for number in range(2 * STEPS_PER_TURN)]
