@@ -169,7 +169,8 @@ class Round:
         self.members: list[Member] = []
         self.keys: set[bytes] = set()
         self.waiting: list[Member] = []
-        self.size_bytes = self.ticks = self.began_ms = 0
+        self.size_bytes = self.ticks = 0
+        self.began_seconds = 0.0
         self.commit_seconds = 0.0
         """How long it took, once it has committed."""
         self.expected = 0
@@ -255,7 +256,7 @@ class ContentionQueue:
             self._learn(round_, outcome)
         members, round_.is_open = round_.members, False
         round_.expected = len(members) + len(round_.waiting)
-        took_ms = self._groups.lanes.now_ms() - round_.began_ms
+        took_ms = round(1000 * (self._groups.slices.now_seconds() - round_.began_seconds))
         if outcome.status is Status.DONE:
             round_.commit_seconds = took_ms / 1000
             self._deadlines.committed_seconds = now_seconds = self._deadlines.now_seconds()
@@ -409,7 +410,7 @@ class ContentionQueue:
         gathered, self._new = self._new, []
         for each in gathered:
             for round_ in [each] if each.is_interactive else self._divided(each):
-                round_.began_ms = self._groups.lanes.now_ms()
+                round_.began_seconds = self._groups.slices.now_seconds()
                 self._in_flight[round_] = None
                 self._start(round_)
                 yield round_.size_bytes // (4 * _ARGUMENT_BYTES)

@@ -73,3 +73,18 @@ def test_transactions_leave_no_reference_cycles(groups: int, level: int) -> None
             client.front.coordinator.environment.cpu_seconds_max = 0.001
             client.run(script("while true do end", "a b"))
             assert client.server.call(gc.collect) == 0
+
+
+def test_an_overloaded_shard_survives_a_clock_that_is_set_back_during_a_commit():
+    with connected() as client:
+        lanes = client.lanes
+        call, lanes.fixed_ms = lanes.call, 1_000_000
+
+        def setting_back(*arguments):
+            lanes.call, lanes.fixed_ms = call, lanes.fixed_ms - 3000
+            call(*arguments)
+
+        client.run("SET a 1")
+        client.front.coordinator._queue.pace._refused_seconds = float("inf")
+        lanes.call = setting_back
+        assert [client.run("RENAME a b"), client.run("RENAME b a")] == ["+OK", "+OK"]
