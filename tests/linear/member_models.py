@@ -124,6 +124,47 @@ class MemberSet(Model):
     def arguments(self, operation: Operation, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         return (operation.result,) if operation.kind == "draw_member" else arguments
 
+    def for_history(self, operations: Sequence[Operation]) -> Model:
+        super().for_history(operations)
+        if any(one.kind in {"remove_member", "draw_member"} for one in operations):
+            return self
+        return _GrowingSet([one for one in operations if one.outcome is Outcome.OK])
+
+
+class _GrowingSet(MemberSet):
+    """A set without removals that knows the answers, so that wrong orders of adds end at once."""
+
+    def __init__(self, known: Sequence[Operation]) -> None:
+        super().__init__()
+        self._reads = {frozenset(one.result) for one in known if one.kind == "read_all"}
+        self._added = {one.arguments[0] for one in known if one.kind == "add_member" and one.result}
+
+    def apply(
+        self, state: frozenset[bytes], kind: str, arguments: tuple[Any, ...]
+    ) -> tuple[frozenset[bytes], Any] | None:
+        if kind != "add_member":
+            return super().apply(state, kind, arguments)
+        member, is_known = arguments
+        if member in self._added and not is_known:
+            return None  # a known add found the member absent, so an unknown one has no effect
+        grown = state | {member}
+        # Each read saw an earlier state or will see a later one.
+        if all(seen <= state or grown <= seen for seen in self._reads):
+            return grown, member not in state
+        return None
+
+    def arguments(self, operation: Operation, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+        is_known = operation.outcome is Outcome.OK
+        return (*arguments, is_known) if operation.kind == "add_member" else arguments
+
+    def is_past(self, state: frozenset[bytes], operation: Operation) -> bool:
+        if operation.outcome is not Outcome.OK:
+            return False
+        if operation.kind == "read_all":
+            return not state.issubset(operation.result)
+        saw_absent = operation.result == (operation.kind == "add_member")
+        return saw_absent and operation.arguments[0] in state
+
 
 class Pool(Model):
     """Values that clients wait for. Any order explains all: `pools.given_once` judges them.

@@ -77,6 +77,7 @@ SET: Shapes = [
     ("has_member", st.tuples(VALUES), st.booleans()),
     ("read_all", st.just(()), st.sampled_from([(), (b"a",), (b"a", b"b")])),
 ]
+GROWING_SET: Shapes = [shape for shape in SET if shape[0] != "remove_member"]
 
 
 @st.composite
@@ -122,6 +123,7 @@ def operations_of(draw: st.DrawFn, shapes: Shapes) -> list[Operation]:
         (LISTS, Batch([(b"x", b"a")])),
         (QUEUE, Queue()),
         (SET, MemberSet()),
+        (GROWING_SET, MemberSet()),
     ],
     ids=lambda value: type(value).__name__ if isinstance(value, Model) else "",
 )

@@ -83,3 +83,17 @@ def test_pipelined_pops_tell_the_order_of_many_pushes_of_unknown_outcome() -> No
     last = [step("push", b"last", at=15), step("pop", result=b"last", at=60)]
     history = History([*pushes, *pops, *last])
     assert check(history, lambda _key: Queue(), steps_per_key=100_000).is_linearizable
+
+
+def test_pipelined_reads_tell_the_order_of_many_adds_to_a_set_that_only_grows() -> None:
+    members = [b"%02d" % number for number in range(20)]
+    adds = [
+        Operation(at, "k", "add_member", (member,), True, at, 50, Outcome.OK)
+        for at, member in enumerate(members)
+    ]
+    reads = [
+        Operation(99, "k", "read_all", (), tuple(members[-count:]), 20 + count, 50, Outcome.OK)
+        for count in range(1, len(members))
+    ]
+    history = History([*adds, *reads])
+    assert check(history, lambda _key: MemberSet(), steps_per_key=10_000).is_linearizable
