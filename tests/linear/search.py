@@ -164,9 +164,11 @@ class _Search:
         """Tell whether its connection was asked before for something that has no place yet."""
         if index >= self.bounded_count:
             return False
-        before = self.predecessors[index]
         low, window, _, _ = self.position
-        return before >= low and not window >> (before - low) & 1
+        return any(
+            before >= low and not window >> (before - low) & 1
+            for before in self.predecessors[index]
+        )
 
     def _find_open(self) -> int:
         """Return the next open operation that could come before this completion, or -1."""
@@ -292,21 +294,24 @@ class _Search:
         )
 
 
-def _predecessors(operations: Sequence[Operation]) -> list[int]:
-    """Return each known operation's predecessor on its connection, or -1.
+def _predecessors(operations: Sequence[Operation]) -> list[list[int]]:
+    """Return for each known operation those that its connection invoked last before it.
 
     Operations are in invocation order. Simultaneous invocations are unordered, and an unknown
     operation may take effect after its connection has closed.
     """
-    newest: dict[int, int] = {}
-    found: list[int] = []
+    newest: dict[int, list[int]] = {}
+    found: list[list[int]] = []
     for index, one in enumerate(operations):
-        before = -1
+        before: list[int] = []
         if one.outcome is Outcome.OK:
-            before = newest.get(one.connection, -1)
-            while before >= 0 and operations[before].invoked == one.invoked:
-                before = found[before]
-            newest[one.connection] = index
+            last = newest.get(one.connection, [])
+            if last and operations[last[0]].invoked == one.invoked:
+                before = found[last[0]]
+                last.append(index)
+            else:
+                before = last
+                newest[one.connection] = [index]
         found.append(before)
     return found
 

@@ -83,6 +83,14 @@ def test_simultaneous_operations_are_unordered() -> None:
     assert verdict(*on_one_connection(*operations, third), model=Counter()) is Verdict.VIOLATION
 
 
+@pytest.mark.parametrize("seen", [1, 2])
+def test_an_operation_follows_all_simultaneous_ones_of_its_connection(seen: int) -> None:
+    adds = [known(1, 9, "add", each, result=each if each == seen else 3) for each in (1, 2)]
+    read = known(2, 9, "read", result=seen)
+    assert verdict(*adds, read, model=Counter()) is Verdict.OK
+    assert verdict(*on_one_connection(*adds, read), model=Counter()) is Verdict.VIOLATION
+
+
 def test_an_operation_of_unknown_outcome_may_follow_the_next_one_of_its_connection() -> None:
     late, read = unknown(1, "write", b"a"), known(2, 3, "read")
     seen = known(5, 6, "read", result=b"a")
