@@ -184,7 +184,7 @@ class ReplyQueue:
                 slot.held_bytes -= sent_bytes
                 self.reply_bytes -= sent_bytes
                 break
-            del slots[0]
+            del slots[0]  # cheaper than `pop(0)` when it empties the list
             self.reply_bytes -= slot.held_bytes
             if pushes is not None:
                 pushes.slot_sent(slot, parts)

@@ -59,6 +59,7 @@ LINGER_MS_MAX: Final = 10
 Otherwise the clients would form two halves that take turns."""
 _TICK_SECONDS: Final = 0.1
 _SPARE_PART: Final = 4
+"""Optional interactive rounds start only while less than one in so many is in use."""
 _WIDE_PART: Final = 3
 """Writes that use less than one in so many groups rarely find a common coordinator group."""
 _SCATTERED_PART: Final = 3

@@ -446,7 +446,7 @@ class Replica:
             if not results:
                 self._is_begun = True
                 return position
-            del proposals[0]
+            del proposals[0]  # cheaper than `pop(0)` when it empties the list
             proposal.applied(results[0])
             if self.slow_reads:
                 return position + 1

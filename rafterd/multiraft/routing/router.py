@@ -522,7 +522,7 @@ class Router(BatchSender):
             self.newest_answered = ticket
         route = outbound.route
         if route.outstanding[0] is outbound:
-            del route.outstanding[0]
+            del route.outstanding[0]  # cheaper than `pop(0)` when it empties the list
             if outbound.weight < 1.0:
                 # The others were behind it on the link, where more copies would only delay them.
                 now_seconds = self._now_seconds()
