@@ -212,6 +212,13 @@ class FakeFrontEnd(CommandSink):
     def hold(self) -> None:
         self._is_held = True
 
+    def answer_first(self, result: Result) -> None:
+        """Answer one held command, as a router does when the leader defers the other reads."""
+        _, _, _, slot, position = self._pending.pop(0)
+        fill(slot, position, result)
+        partial = cast("ReplySlot", slot)
+        partial.connection.slot_advanced(partial)
+
     def release(self) -> None:
         self._is_held = False
         self._schedule()

@@ -94,8 +94,6 @@ class ReplyQueue:
         """Count the replies of a complete slot in place of its requests, and adjust the window."""
         self.request_bytes -= slot.request_bytes
         self._count_replies(slot)
-        if self.pushes is not None:
-            slot.pushed_bytes = self.pushes.added_bytes
         if slot.weight:
             seconds = 0.0
             if self.window.used > HEAVY:  # saves the clock without a pipeline
@@ -121,6 +119,8 @@ class ReplyQueue:
         size_bytes = memory_bytes(slot.replies)
         self.reply_bytes += size_bytes - slot.held_bytes
         slot.held_bytes = size_bytes
+        if self.pushes is not None:
+            slot.pushed_bytes = self.pushes.added_bytes
 
     def begin_slot(
         self, connection: ClientConnection, requests: list[list[bytes]], request_bytes: int

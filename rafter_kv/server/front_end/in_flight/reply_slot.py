@@ -271,7 +271,7 @@ class ReplySlot(Replies):
         self.held_bytes = self.sent_bytes = 0
         """The size of the replies that wait to be sent, and of those that were."""
         self.pushed_bytes = 0
-        """`PushQueue.added_bytes` when it was completed."""
+        """`PushQueue.added_bytes` when its replies last became ready. Older pushes go first."""
         self.ready_count = 0
         """While it is incomplete: how many of its replies may be sent already."""
         self.weight = 0

@@ -63,6 +63,25 @@ def test_messages_overtake_a_pending_resp3_reply(server: FakeServer) -> None:
         assert client.reply() == b"_\r\n"
 
 
+def test_queued_messages_precede_a_reset_whose_pipeline_is_answered_in_parts() -> None:
+    text, count = b"x" * 100_000, 200
+
+    def publish() -> None:
+        for _ in range(count):
+            server.front_end.messages.tell(b"a", text)
+
+    with serving(FakeFrontEnd(1)) as server, RawClient(server.port) as client:
+        client.command(b"SUBSCRIBE", b"a")
+        server.call(server.front_end.hold)
+        server.call(publish)
+        client.send(request(b"RESET") + request(b"GET", b"x") + request(b"GET", b"y"))
+        wait_for(lambda: server.front_end.pending_count == 2)
+        server.call(lambda: server.front_end.answer_first(b"1"))
+        for _ in range(count):
+            assert client.reply() == message(b"a", text)
+        assert [client.reply(), client.reply()] == [b"+RESET\r\n", b"$1\r\n1\r\n"]
+
+
 def test_subscriptions_and_names_have_limits(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"HELLO", b"3")
