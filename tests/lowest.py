@@ -55,17 +55,20 @@ BOUNDED = re.compile(r"([a-z][a-z0-9-]*)>=([0-9.]+)(,<[0-9.]+)?")
 
 
 def lowest(project: dict[str, Any]) -> list[str]:
-    """Return requirements of exactly the lower bounds. Raises ValueError where one has none."""
+    """Return requirements of exactly the lower bounds. Raises ValueError where one has none.
+
+    The bound of an extra replaces that of the library.
+    """
     extras = project["optional-dependencies"]
     tools = extras["dev"]
     named = [tool for tool in tools if re.split(r"[^a-z0-9-]", tool)[0] in OF_TESTS]
-    pinned = []
+    pinned = {}
     for requirement in project["dependencies"] + extras["server"] + extras["s3"] + named:
         bounded = BOUNDED.fullmatch(requirement.partition(";")[0])  # tests run where markers hold
         if bounded is None:
             raise ValueError(f"{requirement!r}: write NAME>=VERSION, the lowest that works")
-        pinned.append(f"{bounded[1]}=={bounded[2]}")
-    return pinned
+        pinned[bounded[1]] = bounded[2]
+    return [f"{name}=={version}" for name, version in pinned.items()]
 
 
 if __name__ == "__main__":

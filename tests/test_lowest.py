@@ -11,10 +11,16 @@ def test_every_dependency_and_every_tool_of_tests_is_tried_at_its_lower_bound() 
     extras = project["optional-dependencies"]
     pinned = dict(requirement.split("==") for requirement in lowest(project))
     of_users = project["dependencies"] + extras["server"] + extras["s3"]
-    assert len(pinned) == len(of_users) + len(OF_TESTS)
+    assert pinned.keys() == {each.partition(">=")[0] for each in of_users} | OF_TESTS
     for name, version in pinned.items():
         bound = f"{name}>={version}"
         assert bound in [re.split("[,;]", each)[0] for each in of_users + extras["dev"]]
+
+
+def test_an_extra_can_raise_a_bound_of_the_library() -> None:
+    extras = {"server": ["click>=8.3"], "s3": [], "dev": []}
+    project = {"dependencies": ["click>=8.0"], "optional-dependencies": extras}
+    assert lowest(project) == ["click==8.3"]
 
 
 def test_the_sample_has_a_test_for_every_dependency() -> None:
