@@ -65,18 +65,19 @@ def test_messages_overtake_a_pending_resp3_reply(server: FakeServer) -> None:
 
 def test_queued_messages_precede_a_reset_whose_pipeline_is_answered_in_parts() -> None:
     text, count = b"x" * 100_000, 200
+    front_end = FakeFrontEnd(1)
 
     def publish() -> None:
         for _ in range(count):
-            server.front_end.messages.tell(b"a", text)
+            front_end.messages.tell(b"a", text)
 
-    with serving(FakeFrontEnd(1)) as server, RawClient(server.port) as client:
+    with serving(front_end) as server, RawClient(server.port) as client:
         client.command(b"SUBSCRIBE", b"a")
-        server.call(server.front_end.hold)
+        server.call(front_end.hold)
         server.call(publish)
         client.send(request(b"RESET") + request(b"GET", b"x") + request(b"GET", b"y"))
-        wait_for(lambda: server.front_end.pending_count == 2)
-        server.call(lambda: server.front_end.answer_first(b"1"))
+        wait_for(lambda: front_end.pending_count == 2)
+        server.call(lambda: front_end.answer_first(b"1"))
         for _ in range(count):
             assert client.reply() == message(b"a", text)
         assert [client.reply(), client.reply()] == [b"+RESET\r\n", b"$1\r\n1\r\n"]
