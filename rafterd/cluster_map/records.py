@@ -203,6 +203,8 @@ class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 _encode = msgspec.msgpack.Encoder().encode
 _command_decoder = msgspec.msgpack.Decoder(tuple[Literal[1], Command])
 _image_decoder = msgspec.msgpack.Decoder(_Image)
+_MALFORMED = (msgspec.MsgspecError, RecursionError, TypeError, UnicodeError)
+"""Older versions of msgspec raise the last two for an unhashable key and for invalid text."""
 
 
 def refuse_higher_level(data: bytes, failure: str) -> None:
@@ -211,7 +213,7 @@ def refuse_higher_level(data: bytes, failure: str) -> None:
     Only the level is read, as a newer version may have changed the other fields. `failure` begins
     the text of the error.
     """
-    with contextlib.suppress(msgspec.MsgspecError):
+    with contextlib.suppress(*_MALFORMED):
         match msgspec.msgpack.decode(data):
             case (
                 [_, ["level", int(level), *_], *_]
@@ -233,7 +235,7 @@ def unpack_command(payload: bytes) -> Command:
     """
     try:
         return _command_decoder.decode(payload)[1]
-    except msgspec.MsgspecError as error:
+    except _MALFORMED as error:
         failure = "a command for the cluster's map cannot be read"
         refuse_higher_level(payload, failure)
         raise DecodeError(f"{failure}: {error}") from error
@@ -265,7 +267,7 @@ def unpack_image(data: bytes) -> MapState:
     """Decode the map from a snapshot. Raises DecodeError."""
     try:
         image = _image_decoder.decode(data)
-    except msgspec.MsgspecError as error:
+    except _MALFORMED as error:
         failure = "a snapshot of the cluster's map cannot be read"
         refuse_higher_level(data, failure)
         raise DecodeError(f"{failure}: {error}") from error

@@ -43,7 +43,7 @@ def load_spare(directory: Path, files: FileSystem) -> Publication | None:
             return msgspec.msgpack.decode(body, type=Publication)
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.MsgspecError) as error:
+    except (OSError, msgspec.MsgspecError, UnicodeError) as error:
         logger.warning(LogEvent("spare map not read", error=error))
     return None
 

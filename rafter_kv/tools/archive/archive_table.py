@@ -115,7 +115,7 @@ class ArchiveTable:
         """
         try:
             request = msgspec.json.decode(text, type=LeaseRequest)
-        except msgspec.MsgspecError:
+        except (msgspec.MsgspecError, UnicodeError):
             raise CommandError("-ERR the request is not one of rafter-cli archive") from None
         name, records = request.name, dict(self.records)
         record = records.get(name)

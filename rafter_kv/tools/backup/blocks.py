@@ -72,7 +72,7 @@ class Block(NamedTuple):
         """Return the record in it. Raises BackupError."""
         try:
             return msgspec.msgpack.decode(self.body, type=kind)
-        except msgspec.MsgspecError as error:
+        except (msgspec.MsgspecError, UnicodeError) as error:
             raise BackupError(f"the block at byte {self.begin:,} is malformed: {error}") from error
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgpack
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rafter_core import DecodeError
@@ -109,6 +109,9 @@ def test_a_map_is_the_same_after_encoding_and_decoding(state: MapState) -> None:
 
 
 @given(st.binary(max_size=60))
+@example(b"\xa1\x80")
+@example(b"\x81\x90\x01")
+@example(b"\x91" * 100_000 + b"\x01")
 def test_random_bytes_are_refused_as_command_and_as_snapshot(data: bytes) -> None:
     for decode in (unpack_command, unpack_image):
         with pytest.raises(DecodeError):

@@ -96,3 +96,8 @@ def test_archives_are_independent_and_bounded(shard: Shard) -> None:
 def test_a_malformed_request_is_refused(shard: Shard, text: str) -> None:
     with pytest.raises(CommandError):
         shard.table.answer(text)
+
+
+def test_a_request_that_is_not_utf_8_is_refused(shard: Shard) -> None:
+    with pytest.raises(CommandError):
+        shard.table.answer(b'{"action":"acquire","name":"\x80"}')
