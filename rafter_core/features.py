@@ -6,7 +6,7 @@ receives what it cannot apply. Commands declare their level in `CommandSpec`.
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 7
+FEATURE_LEVEL: Final = 8
 """The highest level that this version supports."""
 RELEASED_LEVEL: Final = 7
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
@@ -88,3 +88,8 @@ BLOOM_LEVEL: Final = 7
 FINALIZE_LEVEL: Final = 7  # ACL rules may name RAFTER.FINALIZE, which itself runs at any level
 LINEAGE_LEVEL: Final = 7  # the cluster's settings have a name that outlasts all its nodes
 FORGOTTEN_USERS_LEVEL: Final = 7  # the settings drop deleted users that no node would bring back
+
+CLOCK_OFFSET_LEVEL: Final = 8  # entries say how far the group's time is from the wall clock
+LOADING_LEVEL: Final = 8  # an unfinished restore keeps other clients out
+FEED_UNREAD_LEVEL: Final = 8  # NOEVICT keeps unread entries beyond the default MAXLEN
+STOP_WORDS_LEVEL: Final = 8  # a field clause of only stop words restricts the result
