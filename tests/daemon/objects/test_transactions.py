@@ -254,26 +254,43 @@ def test_one_transaction_has_several_types_and_lists_only_one(group, values):
 
     assert values.transact(open_account) == {"ann": Account(0, set())}
     assert (values.get("b"), SyncDict(group, Account).get("ann").balance) == (10, 0)
-    assert values.transact(lambda tx: tx.items()) == {"a": 0, "b": 10}
+    assert values.transact(lambda tx: tx.of(int, undecodable="skip").items()) == {"a": 0, "b": 10}
     with pytest.raises(UndecodableValue, match="'ann'"):
         values.transact(lambda tx: tx.get("ann"))
     with pytest.raises(InvalidArgument):
         values.transact(lambda tx: tx.of(Account).set("ann", 1))
 
 
-def test_only_a_transaction_that_asks_for_undecodable_values_continues_without_them(group):
-    def count(tx):
-        listing = tx.items("seat/")
-        tx.set("count", len(listing) + len(listing.undecodable))
+@pytest.mark.parametrize("other", [2, "held", {"status": "paid"}])
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda seats: seats.items("seat/"),
+        lambda seats: next(seats.watch("seat/", after=0)),
+        lambda seats: seats.transact(lambda tx: tx.set("seat/2", len(tx.items("seat/")))),
+    ],
+)
+def test_a_value_that_cannot_be_decoded_looks_absent_only_on_request(group, read, other):
+    SyncDict(group, object).set("seat/1", other)
+    with pytest.raises(UndecodableValue, match="seat/1"):
+        read(SyncDict(group, Literal[0, 1]))
+    assert SyncDict(group, object).size() == 1
+    read(SyncDict(group, Literal[0, 1], undecodable="skip"))
 
-    values = SyncDict(group, Literal[0, 1])
-    SyncDict(group, int).set("seat/1", 2)
-    for blind in lambda tx: tx.set("count", len(tx.items())), lambda tx: tx.items()["seat/1"]:
+
+def test_another_type_in_a_transaction_has_the_choice_of_the_dict_unless_it_makes_its_own(group):
+    SyncDict(group, str).set("seat/1", "held")
+    strict, lax = SyncDict(group, str), SyncDict(group, str, undecodable="skip")
+    assert lax.transact(lambda tx: [*tx.of(int).items().undecodable]) == ["seat/1"]
+    for values, function in (
+        (strict, lambda tx: tx.of(int).of(bool).items().undecodable),
+        (lax, lambda tx: tx.of(int, undecodable="raise").items()),
+        (lax, lambda tx: tx.of(int).get("seat/1")),
+    ):
         with pytest.raises(UndecodableValue, match="seat/1"):
-            values.transact(blind)
-    assert values.get("count") is None
-    values.transact(count)
-    assert values.get("count") == 1
+            values.transact(function)
+    with pytest.raises(InvalidArgument, match='"raise" or "skip", not \'ignore\''):
+        SyncDict(group, str, undecodable="ignore")
 
 
 @pytest.mark.parametrize(

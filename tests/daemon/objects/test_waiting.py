@@ -227,7 +227,7 @@ async def test_the_waits_of_clients_outlast_a_restart_of_their_node(nodes):
 
 
 @with_nodes
-async def test_a_value_of_another_type_can_be_acknowledged_and_breaks_no_listing(nodes):
+async def test_a_value_of_another_type_can_be_acknowledged_and_skipped(nodes):
     (group,) = await create(nodes, Queue.machine, (1,))
     await Queue(group, str, timeout=30).put("x")
     jobs = Queue(group, int, timeout=30)
@@ -238,7 +238,7 @@ async def test_a_value_of_another_type_can_be_acknowledged_and_breaks_no_listing
 
     group = await nodes[1].create_group(2, Dict.machine)
     await Dict(group, str, timeout=30).set("bad", "x")
-    numbers = Dict(group, int, timeout=30)
+    numbers = Dict(group, int, timeout=30, undecodable="skip")
     await numbers.set("good", 1)
     listing, watch = await numbers.items(), numbers.watch(after=0)
     assert (listing, listing.undecodable) == ({"good": 1}, {"bad": b"\xa1x"})
