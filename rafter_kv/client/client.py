@@ -45,6 +45,7 @@ from rafter_kv.client.connection import (
     pack_command,
     reason_of,
 )
+from rafter_kv.version import CLIENT_NAME
 
 if TYPE_CHECKING:
     import socket
@@ -78,7 +79,8 @@ class Client:
     the reply. Look-ups of names are extra, at most one for each endpoint, and only the resolver of
     the operating system bounds them. `reply_bytes_max` bounds what is buffered of one reply. With
     `tls` connections are encrypted, and the host of an endpoint must match the certificate. Each
-    connection logs in with `user` and `password`. Commands go to the keys of `database`.
+    connection logs in with `user` and `password`, and has the `name` in CLIENT LIST. Commands go to
+    the keys of `database`.
     """
 
     def __init__(
@@ -91,6 +93,7 @@ class Client:
         password: bytes | None = None,
         database: int = 0,
         user: bytes = DEFAULT_USER,
+        name: bytes = CLIENT_NAME,
     ) -> None:
         if not endpoints:
             raise EndpointError("a client needs at least one endpoint")
@@ -103,6 +106,7 @@ class Client:
         self._password = password
         self._database = database
         self._user = user
+        self._name = name
         self._preferred = 0  # position of the endpoint that worked last
         self._connection: Connection | None = None
         self._may_connect = True
@@ -126,6 +130,7 @@ class Client:
             password=self._password,
             database=self._database,
             user=self._user,
+            name=self._name,
         )
 
     def __enter__(self) -> Self:
@@ -281,7 +286,7 @@ class Client:
                 connection = Connection(
                     endpoint, share_end, self._reply_bytes_max, self._tls, addresses=addresses
                 )
-                connection.greet(share_end, self._password, self._database, self._user)
+                connection.greet(share_end, self._password, self._database, self._user, self._name)
             except (OSError, NotSentError, BrokenError, DeadlineError, ReplyTooLarge) as error:
                 failures.append(f"{endpoint}: {reason_of(error)}")
                 if connection is not None:

@@ -177,22 +177,21 @@ class Connection:
         password: bytes | None = None,
         database: int = 0,
         user: bytes = DEFAULT_USER,
+        name: bytes = CLIENT_NAME,
     ) -> None:
         """Log in, switch to RESP3 if the server knows it, and select the database.
 
         Raises BrokenError for an endpoint that cannot serve now, ServerError if it refuses us.
         """
-        self._log_in(deadline, password, user)
+        self._log_in(deadline, password, user, name)
         if database:
             reply = self.exchange(pack_command((b"SELECT", database)), deadline)
             if isinstance(reply, ServerError):
                 raise reply
 
-    def _log_in(self, deadline: float, password: bytes | None, user: bytes) -> None:
+    def _log_in(self, deadline: float, password: bytes | None, user: bytes, name: bytes) -> None:
         credentials = () if password is None else (b"AUTH", user, password)
-        reply = self.exchange(
-            pack_command((b"HELLO", 3, *credentials, b"SETNAME", CLIENT_NAME)), deadline
-        )
+        reply = self.exchange(pack_command((b"HELLO", 3, *credentials, b"SETNAME", name)), deadline)
         if not isinstance(reply, ServerError):
             self.protocol = 3
             return

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from rafter_kv.server.commands.command import Commands
     from rafter_kv.server.front_end.front_end import ClientConnection, ClientRegistry, FrontEnd
 
-_COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+]([\w.]+)")
+_COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+]([\w.|-]+)")
 _KEEPS_DEFAULT: Final = "-ERR The 'default' user cannot be removed"
 _INLINE_NAMES_MAX: Final = 2048
 
@@ -102,10 +102,20 @@ class _UserEdit:
         """Older nodes would disable a user whose rules name a command that they do not know."""
         level = max(self._front_end.feature_level, SETTINGS_LEVEL)
         for named in {*_COMMAND_RULE.findall(rule)}:
-            spec = None if is_always_accepted(named) else REGISTRY.get(named.upper())
-            if spec and spec.level > level and self._front_end.nodes_below(spec.level):
-                reason = f"it needs feature level {spec.level}: {level_advice(self._front_end)}"
+            needed = _level_of(named)
+            if needed > level and self._front_end.nodes_below(needed):
+                reason = f"it needs feature level {needed}: {level_advice(self._front_end)}"
                 raise RulesError(reason, rule, reason)
+
+
+def _level_of(named: bytes) -> int:
+    """Return the feature level from which all nodes know a command or subcommand in a rule."""
+    head = named.partition(b"|")[0]
+    spec = None if is_always_accepted(head) else REGISTRY.get(head.upper())
+    if spec is None:
+        return 0
+    part = next((each for each in spec.subcommands if each.name == named.upper()), None)
+    return max(spec.level, 0 if part is None else part.needed_level([b""] * abs(part.arity)))
 
 
 @local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.")

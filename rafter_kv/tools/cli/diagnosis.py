@@ -68,7 +68,8 @@ def diagnose(status: ClusterStatus) -> Diagnosis:
     if problems and not advice:
         advice = ["If this persists, read the logs of the nodes."]
     has_unserved_slots = any(each.get("slot_count", 1) for each in status.groups_without_leader())
-    if has_unserved_slots or not status.groups or groups_without_quorum(status):
+    is_closed = has_unserved_slots or status.others.get("unfinished_restore")
+    if is_closed or not status.groups or groups_without_quorum(status):
         verdict = "Unavailable"
     elif problems:
         verdict = "Degraded"
@@ -216,6 +217,8 @@ def _backup_problems(status: ClusterStatus) -> Iterator[Problem]:
         if row.get("late"):
             text = f"archive {cell_text(row.get('name'))} is late: {_reach(row)}"
             yield Problem(text, "Read the archiver's log.")
+    if restore := cell_text(status.others.get("unfinished_restore", b"")):
+        yield Problem(f"clients get -LOADING: {restore}", "See docs/guides/backup.md#restoring.")
     if status.others.get("drill_failed"):
         yield Problem("the last restore drill failed", "Read the drill's log.")
 

@@ -26,6 +26,7 @@ from rafter_kv.client.url import Servers, parse_servers
 from rafter_kv.terminal.inputs import PASSWORD_FILE_BYTES_MAX, FileName, hide_argument, password_in
 from rafter_kv.terminal.output import Output
 from rafter_kv.terminal.printing import complain
+from rafter_kv.version import CLIENT_NAME
 
 if TYPE_CHECKING:
     import ssl
@@ -63,7 +64,7 @@ class Settings:
         """Return a client, not yet connected. Raises click.UsageError for unusable TLS files."""
         return self.connector()(0)
 
-    def connector(self) -> Callable[[int], Client]:
+    def connector(self, name: bytes = CLIENT_NAME) -> Callable[[int], Client]:
         """Return a thread-safe factory of clients, by database.
 
         Any password prompt happens once, now.
@@ -80,6 +81,7 @@ class Settings:
                 password=password,
                 database=database,
                 user=self.user or self.url_user or DEFAULT_USER,
+                name=name,
             )
 
         return connect
