@@ -244,6 +244,11 @@ class Counter(engine.Counter):
         join=_first,
     )
     DRILL_FAILED = counter("1 if the last recorded restore drill failed.", join=_first)
+    RESTORE_UNFINISHED = counter(
+        "1 while a restore is unfinished, and clients get -LOADING.",
+        join=_first,
+        info="Persistence.loading",
+    )
     UPGRADE_HELD = counter(
         "1 while the feature level is held. Raise it with `rafter-cli upgrade finalize`.",
         join=_first,
