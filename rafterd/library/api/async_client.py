@@ -52,7 +52,11 @@ class AsyncNodeClient(Connections):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self.close()
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the idle connections."""
+        self._close_idle()
 
     def group(self, number: int) -> AsyncClientGroup:
         """Return a group that the node's program opens. Its first call ties it to that group."""

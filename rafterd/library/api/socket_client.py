@@ -49,6 +49,10 @@ class NodeClient(Connections, BlockingNode):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def close(self) -> None:
+        """Close the idle connections."""
+        self._close_idle()
+
     def group(self, number: int) -> ClientGroup:
         """Return a group that the node's program opens. Its first call ties it to that group."""
         check_group(number)

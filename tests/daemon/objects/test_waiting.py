@@ -195,10 +195,10 @@ async def test_the_waits_of_clients_outlast_a_restart_of_their_node(nodes):
     def hold_blocking(locks):
         locks.release(locks.acquire("a"))
 
-    with contextlib.ExitStack() as stack:
+    async with contextlib.AsyncExitStack() as stack:
         path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "socket"
         client, awaited = stack.enter_context(NodeClient(path)), AsyncNodeClient(path)
-        stack.callback(awaited.close)
+        stack.push_async_callback(awaited.close)
         pool, loop = stack.enter_context(ThreadPoolExecutor(3)), asyncio.get_running_loop()
         with pytest.raises(NodeClosed):  # a wrong path is no restart
             await Queue(awaited.group(1), int, timeout=0.01).get()
