@@ -8,12 +8,30 @@ import json
 from collections.abc import Mapping
 from inspect import getsource
 from itertools import pairwise
+from typing import Final
 
 from msgspec import inspect
 
 from rafter_kv.terminal.printing import printable
 from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, Config, is_secret
+from rafterd.config.size_limits import default_sizes
 from rafterd.multiraft.declarations import Declaration, Section
+
+LEFT_UNSET: Final = frozenset(
+    (
+        "client.announce_mode",
+        "client.script_cpu_seconds",
+        "client.script_total_cpu_seconds",
+        "cluster.raise_replication",
+        "cluster.replication",
+        *default_sizes({}),
+    )
+)
+"""Settings that generated files have only as comments, since stating the default would change it.
+
+It follows other settings, or others follow whether it is set. Version 0.8 refuses the default of
+`announce_mode`.
+"""
 
 
 def help_text(setting: Declaration) -> str:
@@ -42,8 +60,9 @@ def describe_type(expected: object) -> str:
 def to_toml(config: Config, origins: Mapping[str, str]) -> str:
     """Return the whole configuration as TOML, with a comment on where each set key comes from.
 
-    The text is a configuration file with the same effect. Passwords are left out: a node refuses
-    the file until the operator has put the password in.
+    The text is a configuration file with the same effect. Values that were derived from other
+    settings or from the machine are comments, so that they follow when the file is edited or
+    copied. Passwords are left out: a node refuses the file until the operator has put them in.
     """
     lines: list[str] = []
     for section, content in SECTIONS.items():
@@ -56,7 +75,7 @@ def to_toml(config: Config, origins: Mapping[str, str]) -> str:
             line = f"{name} = {_toml_value(NOT_SHOWN if value and is_secret(key) else value)}"
             if key in origins:
                 line = f"{line}  # {printable(origins[key])}"
-            elif SETTINGS[key].is_new:
+            elif SETTINGS[key].is_new or key in LEFT_UNSET or key == "node.shards":
                 line = f"# {line}"
             lines.append(line)
         lines.append("")

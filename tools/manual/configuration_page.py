@@ -7,7 +7,7 @@ import re
 import textwrap
 from collections.abc import Iterator
 
-from rafterd.config.describe import describe_type, help_text
+from rafterd.config.describe import LEFT_UNSET, describe_type, help_text
 from rafterd.config.schema import SECTIONS, SETTINGS, Config
 from rafterd.multiraft.declarations import Change, Declaration
 from tools.manual.markup import table
@@ -37,7 +37,8 @@ The first source that has a setting wins:
   warning, except the service variables of Kubernetes and Docker.
 
 [`rafterd config check`](cli.md#rafterd-config-check) validates a file, and
-[`rafterd config show`](cli.md#rafterd-config-show) prints each value and its source.
+[`rafterd config show`](cli.md#rafterd-config-show) prints each value and its source. Its output is
+a valid file, in which values that follow other settings or the machine are comments.
 
 ## Changing settings at run time
 
@@ -56,7 +57,8 @@ tuning parameters such as `hz` and `appendfsync`. These settings come closest to
 
 EXAMPLE = """\
 # Configuration of one rafterd node, with every setting at its default.
-# Settings that the previous version refuses are commented out, so that you can downgrade.
+# A setting is commented out if its default follows other settings, or if the previous version
+# refuses it. Leave those unset, unless you need another value.
 # Reference: docs/reference/configuration.md. In the repository, `make docs` generates this file.
 #
 # Flags override environment variables (RAFTERD_SECTION__KEY), which override this file.
@@ -85,6 +87,8 @@ REDIS_DIRECTIVES = {
 
 DERIVED_DEFAULTS = {"cluster.replication": "up to 3"}
 """Settings whose default depends on others, so that the declared one would mislead."""
+EXAMPLE_VALUES = {"cluster.replication": 3}
+"""What the sample shows for these, so that removing the `#` does no harm."""
 
 UNLIMITED = (1 << 31) - 1
 """A bound from which a count or a time is only limited by its representation."""
@@ -109,8 +113,9 @@ def example() -> Iterator[str]:
             note = "" if setting.change is Change.RESTART else f" [{_change(setting)}]"
             lines = textwrap.wrap(help_text(setting) + note, 98, break_on_hyphens=False)
             yield from (f"# {line}" for line in lines)
-            line = f"{setting.name} = {json.dumps(setting.value(Config()))}"
-            yield f"# {line}" if setting.is_new else line
+            value = EXAMPLE_VALUES.get(setting.key, setting.value(Config()))
+            line = f"{setting.name} = {json.dumps(value)}"
+            yield f"# {line}" if setting.is_new or setting.key in LEFT_UNSET else line
     yield ""
 
 
