@@ -13,6 +13,7 @@ from bench.compare.failover import Leader
 from rafter_kv.slots import group_by_slot, slot_of
 from rafterd.multiraft.placement import shard_of_group
 from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.modes import CLUSTER_MODE_LINE
 
 GROUPS = 8
 ROUTES = ("spread", "leader", "cluster")
@@ -91,7 +92,8 @@ def running_rafter(
     directory: Path, settings: Settings = DEFAULTS, nodes: int = 3
 ) -> Iterator[RafterMembers]:
     """Run rafter for the length of a with statement."""
-    with running_cluster(directory, nodes, **_options(settings.config)) as cluster:
+    mode = [f"client.{CLUSTER_MODE_LINE}"] if settings.route == "cluster" else []
+    with running_cluster(directory, nodes, **_options([*settings.config, *mode])) as cluster:
         yield RafterMembers(cluster, settings.route)
 
 

@@ -14,6 +14,7 @@ import redis
 
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster.kit import HOST, Cluster, Node
+from tests.cluster.modes import CLUSTER_MODE_LINE
 from tests.support.waiting import wait_for
 
 KEY, KEYS, VALUE = "key:__rand_int__", 20_000, "v" * 100
@@ -201,6 +202,8 @@ def running_servers(
         make_authority(directory / "tls", "bench", 1)
         certificate, key = open_authority(directory / "tls").issue_node("node", [HOST], 1)
         extra["client"] += f'\ntls_certificate = "{certificate}"\ntls_key = "{key}"'
+    if clients == "cluster":
+        extra["client"] += f"\n{CLUSTER_MODE_LINE}"
     groups = layout.nodes * layout.shards if clients == "cluster" else 0
     cluster = Cluster(directory, layout.nodes, shards=layout.shards, groups=groups, extra=extra)
     try:

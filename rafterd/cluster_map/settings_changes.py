@@ -51,6 +51,11 @@ class Settings(MapRecord, frozen=True):
     tokens: Annotated[tuple[Uint64, ...], Meta(max_length=TOKENS_MAX)] = ()
     document: Document = b""
 
+    @property
+    def is_marked_as_new(self) -> bool:
+        """Whether the last change was `MARK_AS_NEW`."""
+        return self.version > 0 and not self.document
+
     def after(self, change: ChangeSettings | PatchSettings) -> "Settings":
         """Return the settings after a change. A change based on another version has no effect."""
         if change.version != self.version:
@@ -71,3 +76,6 @@ class Settings(MapRecord, frozen=True):
 
 
 NO_SETTINGS: Final = Settings()
+MARK_AS_NEW: Final = ChangeSettings(0, 0, b"")
+"""Logged at bootstrap. It tells the node that begins the document to use the defaults of new
+clusters. Otherwise these could not be told from a cluster that is older than the document."""

@@ -11,7 +11,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from msgspec.structs import replace
 
 from rafter_core import Entry, EntryKind
-from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, SETTINGS_PATCH_LEVEL
+from rafter_core.features import (
+    FEATURE_LEVEL,
+    LAYOUT_LEVEL,
+    SETTINGS_PATCH_LEVEL,
+    STANDALONE_LEVEL,
+)
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
 from rafter_kv.replica_placement.quorum_risks import listed
@@ -34,7 +39,7 @@ from rafterd.cluster_map.records import (
     pack_command,
     record_from_hello,
 )
-from rafterd.cluster_map.settings_changes import ChangeSettings
+from rafterd.cluster_map.settings_changes import MARK_AS_NEW, ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.cluster_map.system_members import SYSTEM_VOTERS_MAX
 from rafterd.config.schema import Config
@@ -219,7 +224,7 @@ class SystemGroup(ReplicaListener):
         self._mark(self._replica)
 
     def _founding_changes(self, state: MapState) -> list[Command]:
-        """For a new cluster, return the level and the records of the nodes that found it.
+        """For a new cluster, return the level, its mark and the records of the nodes that found it.
 
         The level comes first in the log. So a map at level 0 that has recorded any node belongs to
         an old cluster, whose absent nodes may have data. A node that holds upgrades offers the
@@ -235,7 +240,9 @@ class SystemGroup(ReplicaListener):
         if level <= 0 or 2 * len(hellos) <= len(voters):
             return []
         records = (record_from_hello(hello, state.nodes[node]) for node, hello in hellos.items())
-        return [RaiseLevel(level), *map(UpdateNode, records)]
+        has_new_defaults = all(hello.feature_level >= STANDALONE_LEVEL for hello in hellos.values())
+        marks = [MARK_AS_NEW] if has_new_defaults else []
+        return [RaiseLevel(level), *marks, *map(UpdateNode, records)]
 
     def _next_change(self, state: MapState) -> Command | None:
         """Return the next command that brings the map in line with the configuration and hellos."""

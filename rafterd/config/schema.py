@@ -187,8 +187,11 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Host advertised to clients; by default that of `listen` or, for a wildcard, the peer host."""
     announce_port: Annotated[int, Meta(ge=0, le=65535)] = 0
     """Port advertised to clients, if a port mapping changes that of `listen`."""
-    announce_mode: Annotated[Literal["cluster", "standalone"], Redis("announce-mode")] = "cluster"
-    """`standalone` hides cluster mode from clients that would refuse cross-slot commands."""
+    announce_mode: Annotated[
+        Literal["cluster", "standalone", "default"], Redis("announce-mode")
+    ] = "default"
+    """What clients are told that the server is. Cluster clients need `cluster`. `default` is
+    `standalone`, unless version 0.8 or earlier created the cluster."""
     connections_max: Count = 10_000
     """Connection limit per shard. `CONFIG GET maxclients` shows the node's total."""
     script_cpu_seconds: Annotated[Seconds, Redis("busy-reply-threshold", scale=1000)] = 5.0

@@ -17,6 +17,7 @@ import pytest
 
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.manual import example, examples
+from tests.cluster.modes import CLUSTER_MODE_LINE
 from tests.cluster.workload import connect
 from tests.faults.proxy import Proxy
 from tests.programs.environment import MODULES, ask, node_with, running
@@ -179,7 +180,9 @@ class Site:
     def __init__(self, directory: Path, stack: contextlib.ExitStack, settings: str) -> None:
         self._directory, self.stack = directory, stack
         self._cluster: Cluster = stack.enter_context(
-            running_cluster(directory, groups=1, extra={"client": settings})
+            running_cluster(
+                directory, groups=1, extra={"client": f"{settings}\n{CLUSTER_MODE_LINE}"}
+            )
         )
         self._proxy = stack.enter_context(Proxy((HOST, self._cluster[1].client_port)))
         self._client = stack.enter_context(connect(self._cluster[1].client_port))

@@ -31,6 +31,14 @@ FAST: Final = (*ANYTIME, "fast")
 NO_SCRIPT: Final = ("noscript", *ANYTIME)
 ADMIN: Final = ("admin", *NO_SCRIPT)
 
+_STANDALONE: Final = (
+    "-ERR This instance has cluster support disabled. For cluster clients, run "
+    "CONFIG SET announce-mode cluster, or set client.announce_mode on each node"
+)
+"""Clients look for the start, which is from Redis. JuiceFS takes any error with the words
+"cluster mode" as the sign of a cluster."""
+_MODE_UNKNOWN: Final = "-CLUSTERDOWN No Raft leader has sent this node the cluster's settings"
+
 REGISTRY: Final[dict[bytes, CommandSpec]] = {}
 """`table.COMMANDS`, for the handlers of COMMAND and ACL, which that module imports."""
 
@@ -41,9 +49,10 @@ def bind_handler(spec: CommandSpec, handler: Handler) -> CommandSpec:
         return replace(spec, handler=handler)
 
     def checked(connection: ClientConnection, command: list[bytes]) -> Result:
-        if connection.front_end.limits.announced_mode != "cluster":
-            return "-ERR This instance has cluster support disabled"
-        return handler(connection, command)
+        front_end = connection.front_end
+        if front_end.limits.announced_mode == "cluster":
+            return handler(connection, command)
+        return _MODE_UNKNOWN if front_end.clients.awaits_users else _STANDALONE
 
     return replace(spec, handler=checked)
 

@@ -25,7 +25,7 @@ from rafter_kv.tools.importing.follower import Follower
 from rafter_kv.tools.importing.import_check import (
     DATABASES,
     INDEXES_LEFT_OUT,
-    advise_standalone_mode,
+    advise_mode,
     check_entries,
     check_omissions,
     fault_text,
@@ -63,7 +63,7 @@ def follow(
             target.call(b"SELECT", database)
             if keys := target.call(b"DBSIZE"):
                 fail(f"--follow needs an empty cluster, and database {database} has {keys} keys")
-        advise_standalone_mode(target, "the source is a standalone server")
+        advise_mode(target, is_of_cluster=False)
         with closing(ReplicaLink(source.open_connection)) as link:
             try:
                 _Following(link, source, target, connect, may_skip).run(output)

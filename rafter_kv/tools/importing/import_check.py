@@ -124,16 +124,16 @@ def unsupported_text(passed_over: Mapping[str, int]) -> str:
     return "; ".join([*faults, "--skip-unsupported leaves them out"]) if faults else ""
 
 
-def advise_standalone_mode(target: Client | None, source: str) -> None:
-    """Tell the user of `announce_mode`, unless the target is known to have it set."""
+def advise_mode(target: Client, *, is_of_cluster: bool) -> None:
+    """Tell the user of `announce-mode` if the target announces another mode than the source."""
     with suppress(RafterError):
-        info = None if target is None else target.call(b"INFO", b"cluster", read_only=True)
-        if isinstance(info, bytes) and b"cluster_enabled:0" in info:
-            return
-    complain(
-        f'{source}: its clients need announce_mode = "standalone", or some switch to cluster '
-        "mode; run CONFIG SET announce-mode standalone before they connect"
-    )
+        info = target.call(b"INFO", b"cluster", read_only=True)
+        if isinstance(info, bytes) and b"cluster_enabled:%d" % (not is_of_cluster) in info:
+            mode = "cluster" if is_of_cluster else "standalone"
+            complain(
+                f"if the source runs in {mode} mode, its clients need that mode here too: run "
+                f"CONFIG SET announce-mode {mode} before they connect"
+            )
 
 
 def fault_text(error: RdbError | OSError) -> str:

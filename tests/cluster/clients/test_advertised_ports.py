@@ -5,12 +5,13 @@ from pathlib import Path
 import redis
 
 from tests.cluster.kit import HOST, Cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
 
 def test_clients_and_peers_are_told_the_advertised_ports(tmp_path: Path) -> None:
-    node, port = Cluster(tmp_path, 1, groups=1)[1], free_ports(3)
+    node, port = Cluster(tmp_path, 1, groups=1, extra=CLUSTER_MODE)[1], free_ports(3)
     settings = "cluster.initial=", f"client.announce_port={port}", f"peer.announce_port={port + 2}"
     node.start(arguments=[f"--set={each}" for each in settings])
     try:

@@ -15,6 +15,7 @@ from redis.retry import Retry
 from rafterd.offline_tools.certificates import make_authority, open_authority
 from tests.cluster import kit
 from tests.cluster.kit import HOST, running_cluster
+from tests.cluster.modes import CLUSTER_MODE, CLUSTER_MODE_LINE
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 
@@ -80,7 +81,8 @@ def test_unix_connections_keep_moving_unnoticed_beside_tls_ones_that_stay(
     monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
     with ExitStack() as stack:
         path = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "socket"
-        extra = {"client": f'{tls_lines(tmp_path / "tls")}\nunixsocket = "{path}"'}
+        lines = tls_lines(tmp_path / "tls"), f'unixsocket = "{path}"', CLUSTER_MODE_LINE
+        extra = {"client": "\n".join(lines)}
         node = stack.enter_context(running_cluster(tmp_path, 1, shards=2, groups=2, extra=extra))[1]
         local = redis.Redis(unix_socket_path=str(path), db=3, client_name="local", retry=NO_RETRY)
         clients = [stack.enter_context(each) for each in (local, tls_client(node.client_port))]
@@ -110,7 +112,7 @@ def test_info_counts_the_commands_that_a_connection_sent_before_it_moved(
 ) -> None:
     monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
     with (
-        running_cluster(tmp_path, 1, shards=2, groups=2) as cluster,
+        running_cluster(tmp_path, 1, shards=2, groups=2, extra=CLUSTER_MODE) as cluster,
         RawClient(cluster[1].client_port) as client,
     ):
         shards, counts = [b""], iter(range(1, 99999))
@@ -131,7 +133,10 @@ def test_moving_connections_are_listed_and_killed_exactly_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(kit, "MODULE", kit.RESTLESS_MODULE)
-    with running_cluster(tmp_path, 1, shards=2, groups=2) as cluster, ExitStack() as stack:
+    with (
+        running_cluster(tmp_path, 1, shards=2, groups=2, extra=CLUSTER_MODE) as cluster,
+        ExitStack() as stack,
+    ):
         port = cluster[1].client_port
         admin, *clients = [stack.enter_context(RawClient(port)) for _ in range(1 + CLIENTS)]
         assert admin.command(b"ACL", b"SETUSER", b"app", b"on", b">a", b"+@all") == b"+OK\r\n"

@@ -61,7 +61,7 @@ def test_every_port_announces_a_switch_and_a_cut_off_node_sends_clients_away(
 def test_a_standalone_node_serves_a_unix_socket_also_after_a_crash(tmp_path: Path) -> None:
     with TemporaryDirectory() as short:
         path = Path(short) / "socket"
-        lines = f'unixsocket = "{path}"\nunixsocketperm = "660"\nannounce_mode = "standalone"'
+        lines = f'unixsocket = "{path}"\nunixsocketperm = "660"'
         with running_cluster(tmp_path, 1, shards=2, groups=1, extra={"client": lines}) as cluster:
             cluster.stop()
             cluster.start()

@@ -10,6 +10,7 @@ from redis.cluster import RedisCluster
 
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
@@ -22,7 +23,9 @@ _table = group_by_slot(GROUPS)
 @pytest.fixture
 def two_nodes(tmp_path: Path) -> Iterator[Cluster]:
     """Two nodes of two shards, and one replica of each group: fewer replicas than nodes."""
-    with running_cluster(tmp_path, 2, shards=2, groups=GROUPS, replication=1) as cluster:
+    with running_cluster(
+        tmp_path, 2, shards=2, groups=GROUPS, replication=1, extra=CLUSTER_MODE
+    ) as cluster:
         yield cluster
 
 
@@ -60,7 +63,7 @@ def misses_a_node(node: Node) -> bool:
 
 def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path) -> None:
     """redis-py does not ask a shard again that has answered, whatever that takes over meanwhile."""
-    with running_cluster(tmp_path, 3, groups=GROUPS) as cluster:
+    with running_cluster(tmp_path, 3, groups=GROUPS, extra=CLUSTER_MODE) as cluster:
         front, lost, other = cluster
         client = RedisCluster(host=HOST, port=front.client_port)
         for key in KEYS:
@@ -74,7 +77,7 @@ def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path
 
 def test_replicas_list_all_keys_and_a_dead_one_is_marked_as_failed(tmp_path: Path) -> None:
     keys = sorted(key.encode() for key in KEYS)
-    with running_cluster(tmp_path, 3, groups=1) as cluster:
+    with running_cluster(tmp_path, 3, groups=1, extra=CLUSTER_MODE) as cluster:
         leader = cluster[wait_for(lambda: cluster.leader_of(1))]
         with RedisCluster(host=HOST, port=leader.client_port) as client:
             client.mset_nonatomic(dict.fromkeys(keys, "v"))
@@ -92,7 +95,7 @@ def test_replicas_list_all_keys_and_a_dead_one_is_marked_as_failed(tmp_path: Pat
 
 def test_after_a_migration_only_its_source_and_target_list_a_tag(tmp_path: Path) -> None:
     tag = next(tag for n in range(99) if group_by_slot(4)[slot_of(tag := b"{%d}" % n)] == 1)
-    with running_cluster(tmp_path, 1, shards=4, groups=4) as cluster:
+    with running_cluster(tmp_path, 1, shards=4, groups=4, extra=CLUSTER_MODE) as cluster:
         port = cluster[1].client_port
         with connect(port) as client:
             client.set(tag, "v")
@@ -120,7 +123,7 @@ def lead(cluster: Cluster, group: int, node: Node) -> None:
 
 def test_after_a_leader_change_scan_misses_nothing_and_keys_repeats_nothing(tmp_path: Path) -> None:
     keys = sorted(key.encode() for key in [*KEYS, "{a}"])
-    with running_cluster(tmp_path, 3, shards=1, groups=2) as cluster:
+    with running_cluster(tmp_path, 3, shards=1, groups=2, extra=CLUSTER_MODE) as cluster:
         former, successor, _ = cluster
         with connect(former.client_port) as client:
             client.mset(dict.fromkeys(keys, "v"))
@@ -144,7 +147,7 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys(
     tmp_path: Path, asked: int
 ) -> None:
     """Two of four nodes elect nobody. Later the client asks only the primary that it was told."""
-    cluster = Cluster(tmp_path, 4, shards=1, groups=2, replication=4)
+    cluster = Cluster(tmp_path, 4, shards=1, groups=2, replication=4, extra=CLUSTER_MODE)
     try:
         for node in cluster[1], cluster[2]:
             node.start()
@@ -168,7 +171,7 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys(
 def test_a_new_node_scans_only_its_own_keys_although_its_first_start_was_refused(
     tmp_path: Path,
 ) -> None:
-    cluster = Cluster(tmp_path, 3, shards=1, groups=2)
+    cluster = Cluster(tmp_path, 3, shards=1, groups=2, extra=CLUSTER_MODE)
     try:
         late, *others = cluster
         late.start({"RAFTERD_CLIENT__REQUIREPASS_FILE": str(tmp_path / "missing")})
@@ -196,7 +199,7 @@ def test_a_node_that_was_listed_before_the_election_scans_all_keys_after_a_resta
     tmp_path: Path, is_log_empty: bool
 ) -> None:
     """The groups that other nodes lead are still in their first term."""
-    cluster = Cluster(tmp_path, 3, shards=1, groups=3)
+    cluster = Cluster(tmp_path, 3, shards=1, groups=3, extra=CLUSTER_MODE)
     first, *others = cluster
     try:
         first.start()

@@ -12,6 +12,7 @@ import pytest
 from redis.cluster import RedisCluster
 
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.cluster.workload import connect
 from tests.programs.environment import PROGRAMS
 from tests.support.scale import scaled
@@ -25,7 +26,9 @@ RUN_SECONDS_MAX = 60
 
 @pytest.fixture(scope="module")
 def five_nodes(module_path: Path) -> Iterator[Cluster]:
-    with running_cluster(module_path, 5, groups=GROUPS, replication=3) as cluster:
+    with running_cluster(
+        module_path, 5, groups=GROUPS, replication=3, extra=CLUSTER_MODE
+    ) as cluster:
         yield cluster
 
 

@@ -8,6 +8,7 @@ import pytest
 import redis
 
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.cluster.workload import connect
 from tests.support.redis_server import running_redis_cluster
 from tests.support.waiting import wait_for
@@ -71,7 +72,7 @@ READ_BY_MONITORS = {
 @pytest.fixture(scope="module")
 def node(module_path: Path) -> Iterator[Cluster]:
     """One group, so that commands of several keys mean what they do in Redis; two shards."""
-    with running_cluster(module_path, 1, shards=2, groups=1) as cluster:
+    with running_cluster(module_path, 1, shards=2, groups=1, extra=CLUSTER_MODE) as cluster:
         yield cluster
 
 

@@ -14,6 +14,7 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.support import warm
 
 pytestmark = pytest.mark.quick
@@ -32,6 +33,7 @@ def guarded(module_path: Path) -> Iterator[Cluster]:
     with running_cluster(
         module_path,
         shards=2,
+        extra=CLUSTER_MODE,
         extra_of_node={1: {"client": f'requirepass = "{SECRET}"'}, 2: from_file, 3: from_file},
     ) as cluster:
         yield cluster

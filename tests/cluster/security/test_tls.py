@@ -34,6 +34,7 @@ from rafterd.offline_tools.certificates import (
     open_authority,
 )
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.support import warm
 from tests.support.waiting import wait_for
 
@@ -111,7 +112,7 @@ def cluster(module_path: Path, certificates: Certificates) -> Iterator[Cluster]:
         module_path / "nodes",
         3,
         shards_of_node={1: 2},
-        extra={"snapshot": "log_bytes = 65536"},
+        extra={"snapshot": "log_bytes = 65536", **CLUSTER_MODE},
         extra_of_node=extra,
     ) as running:
         yield running

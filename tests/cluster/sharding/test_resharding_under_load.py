@@ -24,6 +24,7 @@ from tests.cluster.exact_clients import (
     read_still,
 )
 from tests.cluster.kit import Node, running_cluster
+from tests.cluster.modes import CLUSTER_MODE_LINE
 from tests.cluster.resharding import reshard
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
@@ -86,7 +87,7 @@ def has_blocked(client: Any, count: int) -> bool:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("has_kills", [False, True], ids=["calm", "kills"])
 def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
-    extra = {"client": 'notify_keyspace_events = "KA"'}
+    extra = {"client": f'notify_keyspace_events = "KA"\n{CLUSTER_MODE_LINE}'}
     with (
         running_cluster(tmp_path, 3, groups=1, shards_of_node={2: 2}, extra=extra) as cluster,
         ExitStack() as stack,

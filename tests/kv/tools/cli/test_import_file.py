@@ -75,14 +75,14 @@ def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
 
 
 def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> None:
+    server.handlers[b"INFO"] = lambda _: b"$17\r\ncluster_enabled:1\r\n"
     done = run(server, "import", str(file))
     assert done.returncode == 0
     assert done.stdout.startswith(b"2 keys imported in ")
     assert done.stderr.decode().splitlines() == [
         "not imported: auxiliary module data (1)",
         (
-            "if the source is a standalone server: its clients need "
-            'announce_mode = "standalone", or some switch to cluster mode; '
+            "if the source runs in standalone mode, its clients need that mode here too: "
             "run CONFIG SET announce-mode standalone before they connect"
         ),
         "1 keys have expired",
