@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import cProfile
 import math
 import os
@@ -71,6 +72,11 @@ def move(tx, amount=5):
     return a - amount
 
 
+def elsewhere(call, *arguments):
+    """Make a call as another client, while the function of a transaction runs."""
+    return contextvars.Context().run(call, *arguments)
+
+
 def watched(values, count, after, prefix=""):
     return [(each.key, each.has_more) for each in islice(values.watch(prefix, after=after), count)]
 
@@ -134,7 +140,7 @@ def test_a_function_runs_again_after_a_write_or_expiry_of_what_it_read(group, va
         seen.append(read(tx))
         if len(seen) == 1:
             group.now += 0 if writes else 9
-            values.commit([], writes)
+            elsewhere(values.commit, [], writes)
         tx.set("runs", len(seen))
 
     values.transact(function)
@@ -147,7 +153,7 @@ def test_any_number_of_other_changes_is_no_conflict(values, monkeypatch):
     def function(tx):
         tx.set("b", len(tx.items("a")) + tx.get("b"))
         for number in range(9):
-            values.set("other", number)
+            elsewhere(values.set, "other", number)
 
     values.transact(function, timeout=0)
     assert values.get("b") == 6
@@ -159,7 +165,7 @@ def test_a_function_never_sees_two_states_even_if_it_catches_the_conflict(values
     def total(tx):
         found = tx.get("a")
         if found:
-            values.transact(move)
+            elsewhere(values.transact, move)
         with contextlib.suppress(*caught):
             found += read(tx)
         return found
@@ -174,7 +180,7 @@ def test_a_read_that_a_recovery_has_lost_is_a_conflict(group, values):
     def function(tx):
         tx.set("b", tx.get("a"))
         group.machine, group.now = backup, group.now + 1
-        values.set("a", 7)
+        elsewhere(values.set, "a", 7)
 
     with pytest.raises(Conflict, match="last on 'a'"):
         values.transact(function, timeout=0)
@@ -245,6 +251,50 @@ def test_misuse_is_refused_before_anything_is_logged(group, values):
     with pytest.raises(RuntimeError, match="has ended"):
         values.transact(lambda tx: tx).set("a", 1)
     assert len(group.log) == count
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda values: values.set("a", 1),
+        lambda values: values.set("a", 1, keep_ttl=True),
+        lambda values: values.delete("a"),
+        lambda values: values.compare_and_set("a", 5, 1),
+        lambda values: values.commit([], [Put("a", 1)]),
+        lambda values: values.transact(move),
+    ],
+)
+def test_a_write_through_the_dict_within_its_transaction_is_refused(group, values, write):
+    with pytest.raises(RuntimeError, match="use its `tx`"):
+        values.transact(lambda _: write(SyncDict(group, int)))
+    assert values.transact(lambda _: values.items()) == {"a": 5, "b": 5}
+    other = SyncDict(Local(DictState2), int)
+    other.commit([], [Put("a", 5), Put("b", 5)])
+    values.transact(lambda _: write(other))
+    assert other.get("a") != 5
+
+
+@with_nodes
+async def test_a_task_of_a_transaction_may_write_only_after_it_and_other_tasks_always(nodes):
+    (group,) = await create(nodes, Dict.machine, (1,))
+    values, has_ended = Dict(group, int, timeout=30), asyncio.Event()
+    same = Dict(await nodes[1].find_group(1), int, timeout=30)
+
+    async def write_later():
+        await has_ended.wait()
+        await same.set("later", 1)
+
+    async def function(_):
+        with pytest.raises(RuntimeError, match="use its `tx`"):
+            await asyncio.gather(same.set("within", 1))
+        await other
+        return [asyncio.create_task(write_later())]
+
+    other = asyncio.create_task(same.set("other", 1))
+    (later,) = await values.transact(function)
+    has_ended.set()
+    await later
+    assert await values.items() == {"later": 1, "other": 1}
 
 
 def test_one_transaction_has_several_types_and_lists_only_one(group, values):
@@ -344,7 +394,9 @@ def test_a_transaction_sees_its_own_ttls_and_conflicts_on_those_that_it_read(gro
     expected = [9, 3, math.inf, math.inf, None]
     assert values.transact(function) == [*map(values.ttl, "tuvwx")] == expected
     with pytest.raises(Conflict):
-        values.transact(lambda tx: (tx.ttl("t"), values.set("t", 2), tx.delete("a")), timeout=0)
+        values.transact(
+            lambda tx: (tx.ttl("t"), elsewhere(values.set, "t", 2), tx.delete("a")), timeout=0
+        )
 
 
 def test_a_loser_waits_no_longer_with_age_and_a_winner_lets_others_pass(group, values, monkeypatch):
@@ -356,7 +408,7 @@ def test_a_loser_waits_no_longer_with_age_and_a_winner_lets_others_pass(group, v
     def function(tx):
         tx.set("a", tx.get("a") + 1)
         if len(pauses) < 20:
-            values.set("a", 0)
+            elsewhere(values.set, "a", 0)
 
     values.transact(function)
     values.transact(lambda tx: tx.get("b"))
