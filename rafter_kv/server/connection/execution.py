@@ -32,6 +32,7 @@ from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.permissions import recheck, revoked_commands
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.connection.command_order import CommandOrder
+from rafter_kv.server.connection.loading import loading_error
 from rafter_kv.server.connection.sampled_commands import sample_transaction
 from rafter_kv.server.connection.shown_commands import show_commands, shows_scripts, watch_scripts
 from rafter_kv.server.connection.slot_rules import is_small
@@ -124,6 +125,8 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
     forbidden = recheck(connection, [b"EXEC"], b"multi") if connection.is_checked else None
     if forbidden is not None:
         return f"-EXECABORT Transaction discarded because of: NOPERM {forbidden.text}"
+    if connection.is_checked and (loading := loading_error(connection, commands)):
+        return f"-EXECABORT Transaction discarded because of: {loading[1:]}"
     revoked = revoked_commands(connection, commands) if queued.needs_check else None
     if not commands and not watched:
         track_transaction(connection, Transaction(connection, []))

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.server.connection.loading import refuse_while_loading
 from rafter_kv.server.connection.refusals import (
     refuse_above_level,
     refuse_forbidden,
@@ -22,7 +23,7 @@ from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.front_end import ClientConnection
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_kv.server.front_end.wait_reasons import WaitReason
-from rafter_kv.version import CLIENT_NAME
+from rafter_kv.version import OWN_CLIENT_NAMES
 
 _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_WAIT_SECONDS: Final = 5.0
@@ -78,7 +79,7 @@ class _CutOffGate(Gate):
         return connection.front_end.clients.is_cut_off
 
     def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
-        if connection.name == CLIENT_NAME:
+        if connection.name in OWN_CLIENT_NAMES:
             return []
         for position, command in enumerate(commands):
             route = valid_route(command)
@@ -98,6 +99,17 @@ class _CutOffGate(Gate):
             connection.close_after_replies()
         else:
             hold.end()
+
+
+class _LoadingGate(Gate):
+    """Refuses data commands while a restore is unfinished. Nothing waits."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.front_end.clients.loading_error != ""
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
+        refuse_while_loading(connection, commands)
+        return []
 
 
 class _PauseGate(Gate):
@@ -137,6 +149,7 @@ class _LevelGate(Gate):
 GATES: Final[list[Gate]] = [
     _PermissionGate(WaitReason.TURN),
     _CutOffGate(WaitReason.CUT_OFF),
+    _LoadingGate(WaitReason.TURN),
     _PauseGate(WaitReason.CLIENT_PAUSE),
     _LevelGate(WaitReason.FEATURE_LEVEL),
 ]

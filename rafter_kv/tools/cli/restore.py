@@ -28,6 +28,7 @@ from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 from rafter_kv.tools.importing.eviction_check import eviction_check
 from rafter_kv.tools.importing.import_check import DATABASES
 from rafter_kv.tools.importing.importer import Importer
+from rafter_kv.version import RESTORE_CLIENT_NAME
 
 if TYPE_CHECKING:
     from rafter_kv.data.rdb.file_reader import Entry
@@ -42,7 +43,9 @@ Source: TypeAlias = "BackupReader | RestorePoint"
 
 
 @click.command()
-@click.argument("name", metavar="FILE|FOLDER", type=Location(exists=True, allow_dash=True))
+@click.argument(
+    "name", metavar="[FILE|FOLDER]", required=False, type=Location(exists=True, allow_dash=True)
+)
 @click.option(
     "--to",
     "to_ms",
@@ -74,16 +77,33 @@ Source: TypeAlias = "BackupReader | RestorePoint"
 @click.option(
     "--settings", "with_settings", is_flag=True, help="First apply the saved values of CONFIG SET."
 )
+@click.option(
+    "--keep-serving",
+    "keeps_serving",
+    is_flag=True,
+    help="Let other clients use the data meanwhile. Implied by --match with --continue or "
+    "--replace.",
+)
+@click.option(
+    "--abandon",
+    "abandons",
+    is_flag=True,
+    help="Give up an unfinished restore, and let clients use the keys that it has written.",
+)
+@click.option("--flush", "flushes", is_flag=True, help="With --abandon, first delete all keys.")
 @pass_settings
 def restore(
     settings: Settings,
-    name: str,
+    name: str | None,
     to_ms: int | None,
     goes_on: bool,
     replace: bool,
     pattern: bytes | None,
     with_users: bool,
     with_settings: bool,
+    keeps_serving: bool,
+    abandons: bool,
+    flushes: bool,
 ) -> None:
     """Restore a backup or archive into a running cluster.
 
@@ -91,18 +111,24 @@ def restore(
     archive`, and allows point-in-time recovery, or from `rafter-cli backup --keep`.
 
     The number of nodes and groups may differ from the original. The cluster must be empty unless
-    --continue or --replace is given. Expired keys are skipped.
+    --continue or --replace is given. Expired keys are skipped. Other clients get -LOADING until
+    the restore is finished or abandoned.
     """
     from rafter_kv.tools.backup.blocks import BackupError
+    from rafter_kv.tools.cli.restore_guard import RestoreGuard, abandon_restore
 
     started = time.monotonic()
-    connect = settings.connector()
+    if abandons == (name is not None) or (flushes and not abandons):
+        raise click.UsageError("name FILE, FOLDER or --abandon; --flush needs --abandon")
+    connect = settings.connector(RESTORE_CLIENT_NAME)
+    if name is None:
+        abandon_restore(connect, flushes=flushes)
+        return
     given = name
     name, newest_ms = chosen_backup(given, to_ms)
     from_archive = newest_ms is not None
     with opened_archive(name, to_ms) if from_archive else opened_file(name) as (source, size_bytes):
-        users = source.users
-        if with_users and users is None:
+        if with_users and source.users is None:
             fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):
             _refuse_keys(connect)
@@ -111,26 +137,45 @@ def restore(
         except BackupError as error:
             fail(f"{printable(name)}: {error}; nothing was restored")
         _take_settings(connect, name, source.settings, with_settings)
-        with shown_progress(printable(name), size_bytes) as progress:
-            try:
-                restoring.run(progress)
-            except (BackupError, OSError, RafterError) as error:
-                # By then, the folder may have a newer restore point or backup.
-                to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
-                to += f" {printable(name)}" * (name != given)
-                complain(f"Interrupted: resume with --{'replace' if replace else 'continue'}{to}")
-                if isinstance(error, BackupError):
-                    fail(f"{printable(name)}: {error}")
-                if isinstance(error, ServerError) and error.code == "OOM":
-                    complain("The keys do not fit, and some are missing: raise maxmemory first")
-                raise
-    if users and with_users:
+        is_repair = pattern is not None and (goes_on or replace)
+        guard = RestoreGuard(connect, source.moment_ms, replace, pattern)
+        guard.begin(settings.timeout_seconds, keeps_serving=keeps_serving or is_repair)
+        # By the time of a second attempt, the folder may have a newer restore point or backup.
+        to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
+        to += f" {printable(name)}" * (name != given)
+        with guard:
+            _run(restoring, name, size_bytes, f"--{'replace' if replace else 'continue'}{to}")
+            _take_users(connect, source.users, with_users, replace)
+            if restoring.is_complete:
+                guard.finish()
+            moment = (exact_text if from_archive else timestamp_text)(source.moment_ms)
+            restoring.report(settings, moment, time.monotonic() - started)
+
+
+def _run(restoring: Restoring, name: str, size_bytes: int | None, resumption: str) -> None:
+    """Send all keys. After a failure, name the options with which to resume."""
+    from rafter_kv.tools.backup.blocks import BackupError
+
+    with shown_progress(printable(name), size_bytes) as progress:
+        try:
+            restoring.run(progress)
+        except (BackupError, OSError, RafterError) as error:
+            complain(f"Interrupted: resume with {resumption}")
+            if isinstance(error, BackupError):
+                fail(f"{printable(name)}: {error}")
+            if isinstance(error, ServerError) and error.code == "OOM":
+                complain("The keys do not fit, and some are missing: raise maxmemory first")
+            raise
+
+
+def _take_users(
+    connect: Callable[[int], Client], users: list[bytes] | None, are_wanted: bool, replace: bool
+) -> None:
+    if users and are_wanted:
         with connect(0) as client:
             restore_users(client, users, replace=replace)
     elif users:
         complain(f"{len(users):,} users were not restored; add them with --continue --users")
-    moment = (exact_text if from_archive else timestamp_text)(source.moment_ms)
-    restoring.report(settings, moment, time.monotonic() - started)
 
 
 @contextmanager
@@ -286,6 +331,11 @@ class Restoring:
         if self._matches is None:
             restore_state(self._connect, commands)
             self._loaded.update(commands)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether no key was refused, after `run`."""
+        return not self._importer.outcome.failed
 
     def report(self, settings: Settings, moment: str, seconds: float) -> None:
         """Print the summary, and end the process with an error if keys were refused."""

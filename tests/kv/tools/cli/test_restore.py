@@ -24,6 +24,7 @@ def server() -> Iterator[RespServer]:
         for name in (b"SELECT", b"SCRIPT", b"FUNCTION"):
             running.handlers[name] = lambda _: b"+OK\r\n"
         running.handlers[b"DBSIZE"] = lambda _: b":%d\r\n" % len(running.values)
+        running.handlers[b"RAFTER.NODE"] = lambda _: b"*0\r\n"
         yield running
 
 
@@ -120,7 +121,28 @@ def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None
     done = run(server, "restore", str(file))
     assert done.returncode == 1
     assert b"a: ERR no such thing\n" in done.stderr
-    assert done.stderr.endswith(b"Error: 2 keys were refused; the first reasons are above\n")
+    assert b"Error: 2 keys were refused; the first reasons are above\n" in done.stderr
+    assert b"Clients get -LOADING" in done.stderr
+    assert [b'"begin"' in each[2] for each in server.commands if each[0] == b"RAFTER.NODE"] == [
+        True
+    ]
+
+
+def test_a_user_who_may_not_keep_clients_out_restores_nothing(
+    server: RespServer, file: Path
+) -> None:
+    server.handlers[b"RAFTER.NODE"] = lambda _: b"-NOPERM no\r\n"
+    done = run(server, "restore", str(file))
+    assert (done.returncode, server.values) == (1, {})
+    assert b"Grant +rafter.node|restore" in done.stderr
+    assert run(server, "restore", str(file), "--keep-serving").returncode == 0
+    assert server.values == {b"a": b"1", b"b": b"3"}
+
+
+def test_a_repair_of_some_keys_keeps_no_client_out(server: RespServer, file: Path) -> None:
+    assert run(server, "restore", str(file), "--match", "a", "--replace").returncode == 0
+    assert server.values == {b"a": b"1"}
+    assert not any(b'"begin"' in each[-1] for each in server.commands)
 
 
 def test_match_restores_only_some_keys_and_no_scripts(server: RespServer, file: Path) -> None:
