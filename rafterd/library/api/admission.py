@@ -239,16 +239,22 @@ class Admission:
             is_alone = record.source is not None and record.members.voters == (record.replica,)
             return self._waiting_for(self._gossip.is_unheard, self._peers) if is_alone else ""
         others = {*record.identity.members} - {self._node}
-        if record.replica == record.identity.founder:
-            # Only an open replica reports its program, from which the first version is chosen.
-            reports = self._gossip.reports(group)
-            if missing := others - {node for node in same if reports[node].is_open}:
-                return f"waiting for nodes {listed(missing)} {TO_OPEN}"
-        elif record.replica != self._node:
+        if record.replica not in (record.identity.founder, self._node):
             return ""
         strangers = others & self._host.exchanger.nodes_forgetting_us()
         if strangers and self._replicas.openings[group].members is None:
             return f"nodes {listed(strangers)} do not know this node: call Group.add there"
+        # An absent member may have the group already. Only an open replica reports its program,
+        # from which the first version is chosen.
+        reports = self._gossip.reports(group)
+        missing = others - {node for node in same if reports[node].is_open}
+        if not record.identity.token:
+            missing = set() if record.has_run else missing - {*self._gossip.older_nodes()}
+        for found in (reports[node].record for node in sorted(missing & reports.keys())):
+            if not found.is_deleted and found.identity.members not in ((), record.identity.members):
+                return other_members(found.identity.members, record.identity.members)
+        if missing:
+            return f"waiting for nodes {listed(missing)} {TO_OPEN}"
         return self._waiting_for(self._gossip.is_awaited, {*others, *self._peers})
 
     def _waiting_for(self, is_awaited: Callable[[int], bool], nodes: Iterable[int]) -> str:

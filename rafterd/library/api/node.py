@@ -151,9 +151,10 @@ class Node:
     ) -> Group:
         """Open a group, and return it once the machine has applied the locally committed log.
 
-        `make` returns a new machine; if `threaded`, that runs on a thread of its own. If no
-        reachable node has the group, a majority of `members` bootstraps it, by default of
-        `NodeConfig.peers`. Other nodes can send commands, and are ready for `Group.add`.
+        `make` returns a new machine; if `threaded`, that runs on a thread of its own. A new group
+        begins once all `members` have opened it, by default all `NodeConfig.peers`. Until then,
+        its calls wait within their timeouts. Other nodes can send commands, and are ready for
+        `Group.add`.
 
         Raises GroupFailed if the replica is damaged, or the group has other initial members.
         """

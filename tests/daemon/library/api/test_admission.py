@@ -33,6 +33,29 @@ async def test_a_wiped_node_votes_only_after_it_is_replaced(nodes, how):
 
 @pytest.mark.slow
 @with_nodes
+async def test_a_majority_of_empty_nodes_waits_for_the_member_that_has_the_data(nodes):
+    await nodes.three()
+    await nodes.stop(1)
+    await nodes.wipe(2, 3)
+    two, _ = await nodes.open(2), await nodes.open(3)
+    await until(lambda: "waiting for nodes 1 to open" in two.status().warning)
+    for call in two.propose(b"5", timeout=1), two.read("value", stale=True, timeout=0.1):
+        with pytest.raises(NotExecuted):
+            await call
+    one = await nodes.open(1)
+    await until(lambda: "replace_node(2)" in one.status().warning)
+    assert await one.read("value", stale=True) == 1
+
+
+@with_nodes
+async def test_a_member_may_join_a_group_that_the_others_open(nodes):
+    one, _ = await nodes.open(1), await nodes.open(2)
+    three = await nodes.open(3, how="join_group", timeout=30)
+    assert (await three.propose(b"1", timeout=30), one.members.voters) == (1, (1, 2, 3))
+
+
+@pytest.mark.slow
+@with_nodes
 async def test_new_nodes_without_members_do_not_bootstrap_a_second_group(nodes):
     one = await nodes.open(1, peers=[1])
     await one.propose(b"7")
