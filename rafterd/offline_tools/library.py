@@ -200,11 +200,14 @@ def reload_certificates(socket: Path) -> None:
 @_GROUP
 @click.argument("directory", type=_PATH)
 @_SOCKET
+@click.option(
+    "--stale", is_flag=True, help="Without a quorum, export this replica, which may lack writes."
+)
 @_TIMEOUT
-def export(group: int, directory: Path, socket: Path, timeout: float) -> None:
+def export(group: int, directory: Path, socket: Path, stale: bool, timeout: float) -> None:
     """Back up a group to a new directory."""
     with _node(socket) as node:
-        info = node.group(group).export(directory, timeout=timeout)
+        info = node.group(group).export(directory, stale=stale, timeout=timeout)
     click.echo(f"Group {group} is exported at index {info.index}.")
 
 

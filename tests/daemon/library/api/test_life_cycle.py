@@ -243,6 +243,19 @@ def test_a_void_deletion_stays_void_and_any_other_ends_the_recovered_group():
 
 
 @with_nodes
+async def test_an_export_without_a_quorum_is_refused_unless_it_may_be_stale(nodes):
+    one, _, _ = await nodes.three()
+    await nodes.stop(3)
+    await one.propose(b"1", timeout=30)
+    await nodes.stop(1, 2)
+    three = await nodes.open(3)
+    with pytest.raises(NotExecuted, match="may lack acknowledged writes"):
+        await three.export(nodes.path / "backup")
+    await three.export(nodes.path / "backup", stale=True)
+    assert b"".join(read_export(nodes.path / "backup")) != b"[2, 2]"
+
+
+@with_nodes
 async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(nodes):
     one, two, _ = await nodes.three()
     await one.transfer(1)
@@ -257,7 +270,7 @@ async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(no
     del runtime.admission.review
     runtime.review([1])
     with pytest.raises(NotExecuted, match="this node has acknowledged"):
-        await two.export(nodes.path / "backup")
+        await two.export(nodes.path / "backup", stale=True)
     await nodes.stop(2)
     recover_groups(nodes.configs[2].data)
     await (await nodes.open(2)).export(nodes.path / "backup")
