@@ -269,6 +269,8 @@ def recover(
     """Make a stopped node the only member of its groups, after permanent quorum loss."""
     from rafterd.library.api.offline import recover_groups
 
+    if not (groups or lost or dry_run):
+        raise click.UsageError("Pass --lost or --group, so that no healthy group is recovered.")
     with _reporting():
         data = path_as_owner(data_dir.resolve())
         found = recover_groups(data, groups or None, lost=lost, dry_run=True)

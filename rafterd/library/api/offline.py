@@ -214,11 +214,15 @@ def recover_groups(
 ) -> list[RecoveredGroup]:
     """Make a stopped node the only member of `groups`, after quorum loss.
 
-    By default these are all groups in which it is a member. If the `lost` nodes are given, groups
-    that have a quorum without them are left alone. The node's whole log becomes committed; writes
-    that only other nodes had are lost. A replica that is damaged, empty, or named although it was
-    removed needs `force`. Raises `rafter_storage.errors.StorageError`.
+    By default these are all groups that have no quorum without the `lost` nodes. Unless it is a
+    `dry_run`, it raises ValueError if neither is given. The node's whole log becomes committed;
+    writes that only other nodes had are lost. A replica that is damaged, empty, or named although
+    it was removed needs `force`. Raises `rafter_storage.errors.StorageError`.
     """
+    if groups is None and not (lost or dry_run):
+        raise ValueError(
+            "name the `lost` nodes or the `groups`, so that no healthy group is recovered"
+        )
     with stopped_node(data) as node:
         return node.recover(groups, lost, dry_run=dry_run, force=force)
 

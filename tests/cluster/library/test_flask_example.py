@@ -130,7 +130,9 @@ def test_notes_survive_a_reload_a_kill_a_wiped_disk_and_quorum_loss(site):
 
     site.wipe(2, 3)
     site.kill(1)
-    site.run("rafterd library recover --data-dir data/notes-1/rafter").check_returncode()
+    recover = "rafterd library recover --data-dir data/notes-1/rafter"
+    assert site.run(recover).returncode == 2
+    site.run(f"{recover} --lost 2 --lost 3").check_returncode()
     site.start(1)
     site.check("recovered", (1,))
     site.start(2, 3)

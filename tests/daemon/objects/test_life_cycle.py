@@ -62,7 +62,7 @@ async def test_a_watch_without_a_replica_is_told_that_a_recovery_has_lost_change
     watch = Dict(await (await nodes.start(2, (1, 2))).find_group(1), int).watch(after=1)
     assert (await anext(watch)).key == "lost"
     await nodes.wipe(1)
-    recover_groups(older.rename(data))
+    recover_groups(older.rename(data), [1])
     numbers = await reopen()
     for n in range(later_writes):
         await numbers.set("later", n)
@@ -119,7 +119,7 @@ async def test_a_dict_and_its_watch_follow_a_move_a_deletion_an_import_and_a_rec
     assert await numbers.get("k") == count - 1
     assert (await anext(numbers.watch(after=count + 3))).is_expired
     await nodes.stop(1, 2, 3)
-    recover_groups(nodes.config(2).data)
+    recover_groups(nodes.config(2).data, [1])
     two = await nodes.open(2, Dict.machine, how="create_group", threaded=threaded)
     await Dict(two, int, timeout=30).set("z", 1)
     with contextlib.suppress(GroupFailed):  # if it has heard of the recovery already

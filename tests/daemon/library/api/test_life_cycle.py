@@ -133,7 +133,7 @@ async def test_a_replica_that_was_removed_while_down_knows_it_and_forwards(nodes
     with pytest.raises(NotExecuted, match="was removed"):
         await three.export(nodes.path / "backup")
     await nodes.stop(3)
-    assert recover_groups(nodes.configs[3].data) == []
+    assert recover_groups(nodes.configs[3].data, lost=[1, 2]) == []
     with pytest.raises(StorageError, match="continued without this replica"):
         recover_groups(nodes.configs[3].data, [1])
 
@@ -196,7 +196,7 @@ async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes
     await one.remove(3)
     await until(lambda: two.members.voters == (1, 2))
     await nodes.stop(1, 2)
-    recover_groups(nodes.configs[3].data)
+    recover_groups(nodes.configs[3].data, [1])
     await (await nodes.start(3, FOUR)).delete_group(1)
     four = await nodes.start(4, FOUR)  # it has missed the removal, and believes in the deletion
     await until(lambda: four.runtime.gossip.catalog.groups[1].is_deleted)
@@ -213,11 +213,11 @@ async def test_deleting_a_mistaken_recovery_alone_spares_the_healthy_group(nodes
 async def test_deleting_a_repeated_recovery_spares_the_recovery_of_another_replica(nodes):
     await nodes.three(how="create_group")
     await nodes.stop(1, 2, 3)
-    recover_groups(nodes.configs[1].data)
+    recover_groups(nodes.configs[1].data, [1])
     assert await (await nodes.open(1)).propose(b"1", timeout=30) == 2
     await nodes.stop(1)
     for _ in range(2):
-        recover_groups(nodes.configs[3].data)
+        recover_groups(nodes.configs[3].data, [1])
     await (await nodes.start(3)).delete_group(1)
     node = await nodes.start(1)
     await until(lambda: node.runtime.gossip.catalog.groups[1].deletions)
@@ -272,7 +272,7 @@ async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(no
     with pytest.raises(NotExecuted, match="this node has acknowledged"):
         await two.export(nodes.path / "backup", stale=True)
     await nodes.stop(2)
-    recover_groups(nodes.configs[2].data)
+    recover_groups(nodes.configs[2].data, [1])
     await (await nodes.open(2)).export(nodes.path / "backup")
     assert b"".join(read_export(nodes.path / "backup")) == b"[2, 2]"
 

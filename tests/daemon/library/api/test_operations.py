@@ -137,10 +137,10 @@ async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(node
     await one.propose(b"1")
     await one.wait_for("value", lambda value: value == 2)
     with pytest.raises(StorageError):
-        recover_groups(nodes.configs[1].data)
+        recover_groups(nodes.configs[1].data, [1])
     await nodes.wipe(2)
     await nodes.stop(1, 3)
-    assert [each.abandoned for each in recover_groups(nodes.configs[1].data)] == [(2, 3)]
+    assert [each.abandoned for each in recover_groups(nodes.configs[1].data, [1])] == [(2, 3)]
     one = await nodes.open(1, how=how)
     assert await one.propose(b"1") == 3
     two, three = await nodes.open(2, how=how), await nodes.open(3, how=how)
@@ -151,13 +151,24 @@ async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(node
     assert await three.propose(b"1", timeout=30) == 4
 
 
+@with_nodes
+async def test_a_recovery_leaves_the_groups_alone_that_still_have_a_quorum(nodes):
+    await nodes.three()
+    pair = [await nodes[n].open_group(2, Counter, members=[1, 2]) for n in (1, 2)]
+    await pair[0].propose(b"1", timeout=30)
+    await nodes.stop(1, 2, 3)
+    with pytest.raises(ValueError, match="no healthy group"):
+        recover_groups(nodes.configs[1].data)
+    assert [each.group for each in recover_groups(nodes.configs[1].data, lost=[2])] == [2]
+
+
 @pytest.mark.slow
 @with_nodes
 async def test_create_group_opens_a_recovered_group_without_its_lost_members(nodes):
     await nodes.three(how="create_group")
     await nodes.wipe(1, 2)
     await nodes.stop(3)
-    recover_groups(nodes.configs[3].data)
+    recover_groups(nodes.configs[3].data, [1])
     three = await nodes.open(3, how="create_group")
     node = await nodes.start(2)
     await until(lambda: node.runtime.gossip.has_other_disk(2))
