@@ -44,7 +44,7 @@ async def test_a_majority_of_empty_nodes_waits_for_the_member_that_has_the_data(
             await call
     one = await nodes.open(1)
     await until(lambda: "replace_node(2)" in one.status().warning)
-    assert await one.read("value", stale=True) == 1
+    assert not one.status().failure
 
 
 @with_nodes

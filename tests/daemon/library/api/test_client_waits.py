@@ -133,4 +133,4 @@ async def test_leading_and_waiting_clients_campaign_again_after_a_restart(
     await start(nodes, path)
     assert await campaigns == [1, 1]
     assert terms[0] < terms[1] == terms[2]
-    client.close()
+    client.close() if is_blocking else await client.close()

@@ -80,6 +80,7 @@ async def test_a_command_that_reached_no_leader_is_not_executed(nodes):
     with pytest.raises(NotExecuted, match="No Raft leader"):
         await one.propose(b"100", timeout=0.3)
     await nodes.open(2)
+    await nodes.open(3)
     assert await one.propose(b"1", timeout=30) == 1
 
 

@@ -38,7 +38,8 @@ def test_without_a_majority_the_error_states_the_outcome(tmp_path: Path) -> None
                     await call
             with pytest.raises((NotExecuted, OutcomeUnknown)):
                 await group.propose(b"1", timeout=0.2)
-            assert await group.read("value", stale=True) == 0
+            with pytest.raises(NotExecuted, match="the replica is empty"):
+                await group.read("value", stale=True, timeout=0.2)
 
     asyncio.run(main())
 

@@ -293,7 +293,7 @@ async def test_no_command_is_sent_for_a_replica_that_may_give_way(nodes):
 async def test_a_survivor_exports_without_a_quorum(nodes):
     one, _, _ = await nodes.three()
     await nodes.stop(2, 3)
-    await one.export(nodes.path / "backup")
+    await one.export(nodes.path / "backup", stale=True)
     assert b"".join(read_export(nodes.path / "backup")) == b"[1, 1]"
 
 

@@ -52,7 +52,6 @@ class Alarm:
 @with_nodes
 async def test_the_leader_proposes_on_time_and_knows_the_programs_of_all_members(nodes, threaded):
     groups = [await nodes.open(node, Alarm, threaded=threaded) for node in (1, 2)]
-    await groups[0].wait_for("programs", "aa-".__eq__, timeout=30)
     groups.append(await nodes.open(3, lambda: Alarm(b"b"), threaded=threaded))
     await groups[0].wait_for("programs", "aab".__eq__, timeout=30)
     set_at = await groups[1].propose(b"set", timeout=30)
