@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.commands.user_rules import described, edited_line
+from rafter_kv.server.commands.user_rules import described, edited_line, with_passwords
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
@@ -32,6 +32,8 @@ class NodeFiles(msgspec.Struct, frozen=True):
     values: dict[str, str] = {}
     loads: int = 0
     """Counts ACL LOAD on this node; see `Document.loads`."""
+    reset: bytes = b""
+    """The hash of the password from `rafterd reset-default-user`, until that is committed."""
 
     def with_default(self, users: Mapping[bytes, bytes]) -> Lines:
         """Return these users and the default user, who also accepts `requirepass`."""
@@ -39,6 +41,11 @@ class NodeFiles(msgspec.Struct, frozen=True):
         if self.password:
             line = edited_line(DEFAULT_USER, line, [b"#" + self.password], COMMANDS)
         return {**users, DEFAULT_USER: line}
+
+    @property
+    def reset_default(self) -> bytes:
+        """The default user after a reset: it may do everything, and also accepts `requirepass`."""
+        return with_passwords(_OPEN_DEFAULT, [b"#" + x for x in (self.password, self.reset) if x])
 
     @property
     def users(self) -> Lines:

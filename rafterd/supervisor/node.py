@@ -33,6 +33,7 @@ from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
 from rafterd.boot import EXIT_FAILURE, EXIT_NEEDS_OPERATOR
 from rafterd.cluster_settings.files import change_files, read_files
+from rafterd.cluster_settings.resets import take_reset
 from rafterd.config.check import listening_ports
 from rafterd.config.default_shards import default_shards
 from rafterd.config.loading import LoadedConfig
@@ -178,7 +179,12 @@ def _serve(
     supervisor.serve_http(http_listener, make_http_handler(config, shared, supervisor))
     _log_start(config)
     watch = BootstrapWatch(config, shared, tls)
-    status = _run(supervisor, watch, lambda: probation.poll(shared))
+
+    def poll() -> bool:
+        take_reset(directory.path, shared)
+        return probation.poll(shared)
+
+    status = _run(supervisor, watch, poll)
     if probation.has_stood_down:
         return EXIT_NEEDS_OPERATOR
     if not watch.is_mistaken:
@@ -250,7 +256,7 @@ def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedS
     if shared.feature_level >= SETTINGS_LEVEL:
         client = replace(config.client, acl_file=running.client.acl_file)
         files = read_files(_complete(replace(config, client=client)))
-        change_files(shared, lambda old: replace(files, loads=old.loads))
+        change_files(shared, lambda old: replace(files, loads=old.loads, reset=old.reset))
         applied = {key for key, setting in SETTINGS.items() if setting.change is Change.RELOAD}
     elif running.client.requirepass_file or running.client.acl_file:
         logger.warning(LogEvent("users not reloaded", needs_feature_level=SETTINGS_LEVEL))

@@ -60,7 +60,7 @@ def test_temporary_users_leave_nothing_behind() -> None:
 
 @pytest.mark.parametrize("acl", [None, {b"default": b"user default on ~* +@all"}])
 @pytest.mark.parametrize("accepted", [(b"old", b"new"), (b"new",)])
-def test_a_rotation_keeps_the_permissions_and_an_unused_password_resets_them(
+def test_a_new_password_in_the_files_keeps_the_permissions(
     acl: dict[bytes, bytes] | None, accepted: tuple[bytes, ...]
 ) -> None:
     old, new, unused = (NodeFiles(digest_of(each), acl) for each in (b"old", b"new", b"unused"))
@@ -69,7 +69,24 @@ def test_a_rotation_keeps_the_permissions_and_an_unused_password_resets_them(
     document.change_users({b"default": restricted % b" #".join(map(digest_of, accepted))}, {})
     for node in (0, 1):
         assert start(document, node, new) == {b"default": restricted % new.password}
-    assert start(document, 0, unused) == unused.users
+    assert start(document, 0, unused) == {b"default": restricted % unused.password}
+
+
+@pytest.mark.parametrize("later", [FIRST, OTHER, NodeFiles(FIRST.password)])
+def test_a_disabled_default_user_stays_so_when_its_line_leaves_the_files(later: NodeFiles) -> None:
+    document = founded(NodeFiles(acl={b"default": b"user default off -@all"}))
+    assert start(document, 0, later)[b"default"] == b"user default off #%b -@all" % later.password
+
+
+def test_a_reset_takes_effect_once() -> None:
+    document, files = founded(FIRST), NodeFiles(FIRST.password, reset=digest_of(b"new"))
+    disabled = {b"default": b"user default off -@all"}
+    opened = b"user default on #%b #%b ~* &* +@all" % (files.password, files.reset)
+    for expected in (opened, disabled[b"default"]):
+        document.change_users(disabled, FIRST.users)
+        document.forget_deleted_users()
+        document.import_reset(files)
+        assert document.users(0, FIRST.users)[b"default"] == expected
 
 
 def test_an_edit_of_the_default_line_applies_although_the_password_is_known() -> None:
