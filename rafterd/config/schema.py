@@ -168,9 +168,10 @@ class ClientSection(TlsListener, HostClient, frozen=True):
 
     listen: Annotated[str, ADDRESS, Flag("--client-listen", "HOST:PORT")] = "127.0.0.1:7379"
     """Listen address for clients. Shard i also listens on port + 1 + i, for cluster clients.
-    Without a password or `tls_ca`, anyone who reaches these ports can access all data."""
+    Clients that are not on loopback need a password or a certificate, unless `insecure` is set."""
     insecure: Annotated[bool, Flag("--insecure")] = False
-    """Allow a non-loopback listener without TLS. Use it only on a trusted network."""
+    """Allow a non-loopback listener without TLS, and remote clients while no password is set. Use
+    it only on a trusted network."""
     tls_certificate: File = ""
     """Server certificate (PEM). If set, the ports accept only TLS. SIGHUP rereads the TLS files."""
     tls_key: File = ""
@@ -279,6 +280,11 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     def has_password(self) -> bool:
         """Whether clients need a password."""
         return bool(self.requirepass or self.requirepass_file)
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether remote clients are refused while the default user needs no password."""
+        return not (self.insecure or self.tls_ca)
 
     def __repr__(self) -> str:
         """Return a short text without the password."""

@@ -53,9 +53,14 @@ def _warnings_about_ports(config: Config) -> list[str]:
     warnings = []
     client, peer = config.client, config.peer
     if not (client.address.is_loopback or client.has_password or client.tls_ca):
+        effect = (
+            "remote clients are refused while the cluster has no password"
+            if client.is_protected
+            else "anyone who reaches this port can read and change all data"
+        )
         warnings.append(
-            f"client.listen is {client.listen}: anyone who reaches this port can read and change "
-            "all data; set client.requirepass_file, or client.tls_ca to require certificates"
+            f"client.listen is {client.listen}: {effect}; set client.requirepass_file, or "
+            "client.tls_ca to require certificates"
         )
     if client.has_password and not (peer.address.is_loopback or peer.has_tls):
         warnings.append(

@@ -18,6 +18,7 @@ from rafter_kv.resp.reply_encoding import encode, encode_push
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import OK, SYNTAX_ERROR, Result, wrong_arity
+from rafter_kv.server.commands.authentication import DENIED
 from rafter_kv.server.commands.local_command import (
     find_subcommand,
     unknown_command,
@@ -25,6 +26,7 @@ from rafter_kv.server.commands.local_command import (
 )
 from rafter_kv.server.commands.sentinel import HELP, is_unanswerable, sentinel_reply
 from rafter_kv.server.commands.table import COMMANDS
+from rafter_kv.server.connection.endpoints import address
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
 from rafter_kv.server.front_end.discovery.sentinel_view import EVENT_CHANNELS
 from rafter_kv.server.front_end.front_end import ClientRegistry
@@ -43,9 +45,15 @@ _LOGIN_REFUSED: Final = "-WRONGPASS invalid username-password pair or user is di
 
 
 class SentinelPort:
-    """The connections of the port. `clients` supplies the view and the connection limit."""
+    """The connections of the port. `clients` supplies the view and the connection limit.
 
-    def __init__(self, clients: ClientRegistry, password: str, turns: Turns) -> None:
+    Without a password of its own, it refuses the addresses that `is_denied` at the client ports.
+    """
+
+    def __init__(
+        self, clients: ClientRegistry, password: str, turns: Turns, is_denied: Callable[[str], bool]
+    ) -> None:
+        self.is_denied = is_denied
         self.clients = clients
         self.turns = turns
         self.password = Password(password.encode("utf-8", "surrogateescape")) if password else None
@@ -78,12 +86,15 @@ class _Connection(asyncio.Protocol):
         self._input = bytearray()
         self._protocol = 2
         self._is_logged_in = port.password is None
+        self._is_denied = False
         self._is_ending = False
         # By whether it is a pattern, and its name: the channels that a subscription matches.
         self._subscriptions: dict[tuple[bool, bytes], list[bytes]] = {}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
+        peer_address = address(transport.get_extra_info("peername"))
+        self._is_denied = self._port.password is None and self._port.is_denied(peer_address)
         if len(self._port.connections) >= self._port.clients.connections_max:
             self._end("-ERR max number of clients reached")
         else:
@@ -129,6 +140,9 @@ class _Connection(asyncio.Protocol):
             self._end(f"-ERR {error.text}")
 
     def _execute(self, command: list[bytes]) -> None:
+        if self._is_denied:  # not said earlier, since a TLS handshake comes first
+            self._end(DENIED)
+            return
         name = command[0].upper()
         view = self._port.clients.sentinel
         if (view.is_down and name in _HANDSHAKE) or is_unanswerable(view, command):

@@ -31,6 +31,13 @@ _NOT_CONFIGURED: Final = (
     "-ERR AUTH <password> called without any password configured for the default user. "
     "Are you sure your configuration is correct?"
 )
+DENIED: Final = (
+    "-DENIED rafter is running in protected mode: the default user has no password, so only "
+    "clients on the loopback interface may use it. Set client.requirepass_file and reload the "
+    "node, or require client certificates with client.tls_ca. To give full access to anyone who "
+    "reaches this port, set client.insecure = true."
+)
+_LOOPBACK: Final = ("127.", "[::1]:", "[::ffff:127.")
 
 local: Final = server_commands(group="connection")
 
@@ -43,6 +50,22 @@ def user_without_login(front_end: FrontEnd) -> User | None:
     return user if user.is_on and user.needs_no_password else None
 
 
+def is_denied(front_end: FrontEnd, peer_address: str) -> bool:
+    """Return whether protected mode applies to a client: it must then log in with a password.
+
+    That of the default user can be removed at any time, so ask before every login.
+    """
+    if peer_address.startswith(_LOOPBACK) or peer_address.endswith(":0"):  # or a Unix socket
+        return False
+    is_open = user_without_login(front_end) is not None
+    return is_open and front_end.configuration().get("protected-mode") == "yes"
+
+
+def unless_denied(connection: ClientConnection, error: str) -> str:
+    """Return an error about the login, or DENIED if protected mode is its cause."""
+    return DENIED if is_denied(connection.front_end, connection.peer_address) else error
+
+
 @local(b"AUTH", -2, (*NO_SCRIPT, "fast", "no_auth", "allow_busy"), "1.0.0",
        "Authenticates the connection.", traits=Trait.LOGS_IN,
        differs="Failed logins of an unauthenticated client are delayed by 0.1 s, doubling up to "
@@ -53,7 +76,7 @@ def answer_auth(connection: ClientConnection, command: list[bytes]) -> Result:
         return SYNTAX_ERROR
     if len(command) == 2:
         if user_without_login(connection.front_end) is not None:
-            return _NOT_CONFIGURED
+            return unless_denied(connection, _NOT_CONFIGURED)
         return log_in(connection, DEFAULT_USER, command[1]) or OK
     return log_in(connection, command[1], command[2]) or OK
 
@@ -63,10 +86,13 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
 
     A server without a password accepts any password of the user "default", as Redis does.
     """
+    is_outsider = is_denied(connection.front_end, connection.peer_address)
     password = connection.front_end.password
     found = connection.front_end.clients.users.get(
         user, EVERYTHING if user == DEFAULT_USER else None
     )
+    if is_outsider and found is not None and (user == DEFAULT_USER or found.needs_no_password):
+        return DENIED
     if found is EVERYTHING:
         is_right = password is None or password.matches(attempt)
     else:
@@ -76,7 +102,7 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
         return None
     log_refusal(connection, b"auth", b"AUTH", user)
     anybody = user_without_login(connection.front_end)
-    if anybody is not None and not anybody.is_restricted:
+    if anybody is not None and not (anybody.is_restricted or is_outsider):
         return _WRONG_CREDENTIALS
     connection.front_end.login_failed(connection)
     if connection.state.is_stranger:

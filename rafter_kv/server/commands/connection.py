@@ -14,7 +14,12 @@ from rafter_kv.data.commands.rename import parse_database
 from rafter_kv.resp.marked_values import Encoded, Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server.commands import tracking
-from rafter_kv.server.commands.authentication import log_in, user_without_login
+from rafter_kv.server.commands.authentication import (
+    is_denied,
+    log_in,
+    unless_denied,
+    user_without_login,
+)
 from rafter_kv.server.commands.client_line import client_line
 from rafter_kv.server.commands.client_queries import (
     CLIENT_TYPES,
@@ -95,7 +100,7 @@ def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.user = EVERYTHING
     connection.choose_commands()
     user = user_without_login(connection.front_end)
-    if user is None:
+    if user is None or is_denied(connection.front_end, connection.peer_address):
         connection.require_login()
     else:
         connection.accept_login(user)
@@ -136,7 +141,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Re
         if answer is not None:
             return answer
     if connection.state.must_log_in:
-        return _NOT_LOGGED_IN
+        return unless_denied(connection, _NOT_LOGGED_IN)
     connection.protocol = protocol
     connection.choose_commands()
     if name is not None:

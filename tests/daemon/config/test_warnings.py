@@ -28,6 +28,11 @@ def test_an_unprotected_port_causes_a_warning(settings: dict[str, str]) -> None:
     )
 
 
+def test_a_port_in_protected_mode_causes_a_warning() -> None:
+    (warning,) = warnings_with(OPEN | TLS | {"client.insecure": "false"})
+    assert "remote clients are refused while the cluster has no password" in warning
+
+
 @pytest.mark.parametrize(
     "settings",
     [

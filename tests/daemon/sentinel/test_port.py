@@ -51,7 +51,7 @@ def make_port(
     slices = Slices(lambda step: asyncio.get_running_loop().call_soon(step), print, now_seconds)
     clients = ClientRegistry(connections_max)
     clients.sentinel = SENTINEL_VIEW
-    return SentinelPort(clients, login, Turns(slices))
+    return SentinelPort(clients, login, Turns(slices), lambda _: False)
 
 
 @pytest.mark.parametrize(
