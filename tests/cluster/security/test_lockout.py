@@ -6,16 +6,20 @@ from pathlib import Path
 import pytest
 import redis
 from click.testing import CliRunner
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from rafterd.cluster_settings import resets
 from rafterd.main import main
 from tests.cluster.kit import HOST, Node, running_cluster
 from tests.support.waiting import wait_for
 
+NO_RETRY = Retry(NoBackoff(), 0)
+
 
 def permissions(node: Node, password: str) -> str | None:
     """Return the commands that `default` may run, or None if the password is refused."""
-    with redis.Redis(HOST, node.client_port, password=password, retry=None) as client:
+    with redis.Redis(HOST, node.client_port, password=password, retry=NO_RETRY) as client:
         try:
             return " ".join(client.acl_getuser("default")["categories"])
         except redis.AuthenticationError:

@@ -50,7 +50,7 @@ class Client(asyncio.Transport):
         return str((await self._running.tick_until(lambda: self._output)).split()[0].decode())
 
 
-def run(path: Path, scenario: Callable[[RunningServices], Awaitable[None]], **given: str) -> None:
+def run(path: Path, scenario: Callable[[RunningServices], Awaitable[None]], **given: Any) -> None:
     async def main() -> None:
         async with RunningServices(make_config(path, groups=1, **given)) as running:
             await running.lead()
