@@ -111,7 +111,6 @@ class DictState2(DictState):
         return self._commit(checks, writes, receipt, ())
 
     @command(raises=(InvalidArgument, NotExecuted), rollback=False)
-    @new_in_release
     def commit_keeping(
         self, checks: list[Check], writes: list[Write], receipt: Receipt | None, kept: list[int]
     ) -> tuple[Outcome, int]:
@@ -151,6 +150,24 @@ class DictState2(DictState):
                 self._store(key, value, ttl, expirations_max=0)
         self.continued.update(dict.fromkeys(range(before + 1, self.last_revision)))
         return Outcome()
+
+    @command
+    @new_in_release
+    def skip_to(self, revision: int) -> None:
+        """Continue at a later revision, without a history, as if it had written all keys."""
+        if revision > self.last_revision:
+            self.last_revision = self.upgraded_revision = revision
+            self.history, self.history_bytes, self.times = {}, 0, {revision: now()}
+            self.written, self.continued = {}, {}
+
+    def plan_after_restore(self, restored_ms: int) -> bytes | None:
+        """Return the command that passes all revisions which a recovery or import may have lost.
+
+        Programs may still have those. They are below the time in microseconds, since no dict makes
+        a million changes a second.
+        """
+        revision = 1000 * restored_ms
+        return DictState2.skip_to.encode(revision) if self.last_revision < revision else None
 
     @query(raises=InvalidArgument)
     def read(

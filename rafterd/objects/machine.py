@@ -98,6 +98,8 @@ class ObjectMachine:
         self.has_waiters = version_of(cls).is_ready_type
         self.holds_upgrade = False
         """The node sets it before it asks for the program."""
+        self.restored_ms = 0
+        """When the group was last recovered or imported, or 0. The node sets it too."""
         self._cls = cls
         self._terms = Terms(cls)
         self._clock = Clock()
@@ -313,7 +315,7 @@ class ObjectMachine:
         return self._terms.accepts(program)
 
     def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
-        """Plan an agreement if the programs allow another, and else the timer."""
+        """Plan an agreement if the programs allow another, then what follows a restore or timer."""
         terms, offers = self._terms, [*map(read_offers, programs.values())]
         if terms.active is None:
             planned = [(0.0, terms.plan_start(offers))]
@@ -326,6 +328,10 @@ class ObjectMachine:
             if rules and (terms.rules is None or rules.is_verified != terms.is_verified):
                 del planned[0]  # an upgrade that raises is safe only under the new rules
         plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
+        if self.restored_ms and self.has_waiters and hasattr(self.state, "plan_after_restore"):
+            command = self.state.plan_after_restore(self.restored_ms)
+            if command and _read_request(command).key in terms.enabled:
+                plans.append((0.0, command))
         plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
         return min(plans, key=lambda each: each[0], default=None)
 

@@ -148,6 +148,7 @@ class StoppedNode:
         node, now_ms = self.identity.node_id, int(1000 * time.time())
         record = founded_record(node, nodes, known, now_ms, secrets.randbits)
         record = record.with_deletions(() if former is None else former.deletions)
+        record = replace(record, is_imported=True)
         self.snapshots.remove_group(number).run()
         writer = self.snapshots.begin(number, index, term, record.identity.first_membership, index)
         try:

@@ -213,7 +213,7 @@ class Replicas:
                 _require_empty(inner, may_reset=record.is_discarding)
             on_wanted = partial(soon, self._on_wanted, group)
             if type(getattr(inner, "observer", None)) is Observer:
-                vars(inner)["holds_upgrade"] = self.holds_upgrade
+                vars(inner).update(holds_upgrade=self.holds_upgrade, restored_ms=record.restored_ms)
                 kind = SteppedMachine if kind is SessionMachine else kind
             machine = kind(group, inner, record.identity.members, on_wanted)
         machine.on_digest = partial(soon, self._on_digest, group)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from rafterd import GroupError, NodeClient
-from rafterd.objects import LocksState, SyncDict, SyncQueue, Unsupported, proxy
+from rafterd.objects import DictState2, LocksState, SyncDict, SyncQueue, Unsupported, proxy
 from tests.cluster.library import objects_node
 from tests.cluster.library.objects_node import Ledger
 from tests.cluster.releases import RELEASES, ROOT, packages_of
@@ -34,7 +34,7 @@ def take_back_a_held_upgrade(restart, old, client):
         restart(ROOT, node, hold_upgrade=True)
     assert all("restart node 1, node 2, node 3" in each.warning for each in client.status())
     with pytest.raises(Unsupported, match="hold_upgrade"):
-        SyncDict(client.group(2), int).set("kept", 1, keep_ttl=True)
+        proxy(DictState2, client.group(2)).skip_to(0)
     for node in 1, 2, 3:
         restart(old, node, is_killed=node == 2)
         if node == 1:  # it gets the snapshots of this release

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from rafterd.objects import Dict, ObjectMachine, Unsupported
+from rafterd.objects import Dict, DictState2, ObjectMachine, Unsupported, proxy
 from rafterd.prometheus import NodeCollector
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Bank, Bank2, Replica, agree
@@ -43,12 +43,12 @@ async def test_status_metrics_and_errors_say_how_to_finalize(nodes):
         return [found[f"rafter_library_{name}"] for name in names]
 
     one, _ = await asyncio.gather(start(1), start(2, hold_upgrade=True))
-    await Dict(one, int, timeout=30).transact(lambda tx: tx.set("n", 1))
+    await Dict(one, int, timeout=30).set("n", 1, keep_ttl=True)
     with pytest.raises(Unsupported, match=r"is held.*without `hold_upgrade`"):
-        await Dict(one, int, timeout=2).set("n", 2, keep_ttl=True)
+        await proxy(DictState2, one, timeout=2).skip_to(0)
     assert one.status().warning.endswith("restart node 2 without hold_upgrade")
     assert (gauges(1), gauges(2)) == ([0, 1, 0], [1, 1, 0])
     await nodes.stop(2)
     await start(2)
-    await Dict(one, int, timeout=30).set("n", 2, keep_ttl=True)
+    await proxy(DictState2, one, timeout=30).skip_to(0)
     assert (one.status().warning, gauges(1)) == ("", [0, 0, 0])

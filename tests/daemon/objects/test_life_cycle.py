@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from rafterd import GroupFailed, import_group, recover_groups
-from rafterd.objects import Dict, HistoryLost, Queue, proxy, replicated
+from rafterd.objects import Dict, HistoryLost, Queue, Unchanged, proxy, replicated
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Bank, Bank2, create
 from tests.support.waiting import until
@@ -68,6 +68,37 @@ async def test_a_watch_without_a_replica_is_told_that_a_recovery_has_lost_change
         await numbers.set("later", n)
     with pytest.raises(HistoryLost):
         await asyncio.wait_for(anext(watch), 30)
+
+
+@pytest.mark.parametrize("how", ["recovery", "import"])
+@with_nodes
+async def test_a_stored_revision_is_not_taken_for_a_change_after_a_restore(nodes, how):
+    async def reopen():
+        group = await nodes.open(1, Dict.machine, (1,), "create_group")
+        return group, Dict(group, int, timeout=30)
+
+    group, numbers = await reopen()
+    await numbers.set("kept", 1)
+    await group.export(nodes.path / "backup")
+    data, older = nodes.configs[1].data, nodes.path / "older"
+    await nodes.stop(1)
+    shutil.copytree(data, older)  # stands for a survivor that lacks the next write
+    seen = await (await reopen())[1].set("kept", 2)
+    await nodes.wipe(1)
+    if how == "recovery":
+        recover_groups(older.rename(data), [1])
+    else:
+        import_group(nodes.config(1, (1,)), 1, nodes.path / "backup")
+    _, numbers = await reopen()
+    await numbers.set("missed", 1)
+    with pytest.raises(HistoryLost):
+        await asyncio.wait_for(anext(numbers.watch(after=seen)), 10)
+    assert not await numbers.commit([Unchanged("kept", seen)], [])
+    listing = await numbers.items()
+    await nodes.stop(1)
+    _, numbers = await reopen()
+    await numbers.set("next", 1)
+    assert (await anext(numbers.watch(after=listing.revision))).key == "next"
 
 
 @pytest.mark.long
