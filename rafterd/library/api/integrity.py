@@ -110,15 +110,32 @@ class Integrity:
             self._node not in each and 2 * len(voters & {*each}) > len(voters) for each in sets
         )
 
+    def _states(self, replica: Replica) -> Comparison:
+        """Do as `compare`. If the digests are equal, the outcomes of calls count."""
+        index, equal, missing = self.compare(replica)
+        if len(equal) < 2:
+            equal = max(equal, self._compare_outcomes(replica, index), key=len)
+        return Comparison(index, equal, missing)
+
+    def verdict(self, replica: Replica) -> tuple[list[int], list[int]]:
+        """Return the nodes with the state that counts, and those with another; none if in doubt.
+
+        That is the state of a majority, or else this leader's, whose results the callers have had.
+        """
+        _, equal, missing = self._states(replica)
+        voters = {*replica.voters}
+        right = next((each for each in equal if 2 * len(voters & {*each}) > len(voters)), [])
+        if not right and not any(map(self._gossip.is_up, missing)):
+            right = next((each for each in equal if self._node in each), [])
+        return right, [node for each in equal if right and each is not right for node in each]
+
     def review(self, replica: Replica, now_seconds: float) -> None:
         """Report a difference. It stands until a check finds all members equal."""
         group = replica.group
         reports = self._gossip.reports(group).values()
         if group not in self.differences and not any(each.digest[0] for each in reports):
             return
-        index, equal, missing = self.compare(replica)
-        if len(equal) < 2:
-            equal = max(equal, self._compare_outcomes(replica, index), key=len)
+        index, equal, missing = self._states(replica)
         if len(equal) > 1:
             _, detail, faulty = judge(
                 equal, (), members=replica.members, voters=replica.voters, leader=equal[0][0]

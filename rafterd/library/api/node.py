@@ -26,6 +26,7 @@ from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import MakeMachine
 from rafterd.library.api.operations import Operations
+from rafterd.library.api.repairs import Repairs
 from rafterd.library.api.replicas import Opening
 from rafterd.library.api.runtime import Runtime
 from rafterd.library.api.session_machine import SessionMachine
@@ -108,6 +109,9 @@ class Node:
         )
         resources.push_async_callback(self._server.close)
         resources.push_async_callback(self._runtime.close)
+        repairs = Repairs(self, self.rebuild_group)
+        resources.push_async_callback(repairs.close)
+        self._runtime.on_poll = repairs.poll
         if self._environment.files is REAL_FILE_SYSTEM:
             _descriptor_owners.add(self._descriptors)
             resources.callback(_descriptor_owners.discard, self._descriptors)

@@ -4,6 +4,7 @@
 
 import asyncio
 import contextlib
+import os
 import re
 import shutil
 import uuid
@@ -184,6 +185,32 @@ async def test_other_outcomes_without_a_majority_are_reported(nodes):
         await till(groups[0]).pay(100)
     await until(lambda: all(each.status().warning for each in groups))
     assert not any(each.status().failure for each in groups)
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_followers_of_a_class_that_is_not_deterministic_get_the_state_of_the_leader(nodes):
+    groups = await create(nodes, replicated(Lottery))
+    drawn = await proxy(Lottery, groups[0], timeout=30).draw()
+    assert len((await groups[0].check()).equal) == 3
+    for group in groups:
+        await group.wait_for(
+            Lottery.last.encode(), lambda reply: Lottery.last.decode(reply) == drawn, timeout=30
+        )
+    await until(lambda: not any(each.status().warning for each in groups))
+
+
+class Lottery:
+    number: str = ""
+
+    @command
+    def draw(self) -> str:
+        self.number = os.urandom(8).hex()
+        return self.number
+
+    @query
+    def last(self) -> str:
+        return self.number
 
 
 @pytest.mark.slow

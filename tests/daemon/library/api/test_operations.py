@@ -14,19 +14,41 @@ from tests.support.waiting import until
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("values", "kept"), [((1, 1, 99), 1), ((99, 1, 1), 1), ((7, 8, 9), 7)], ids=str
+)
 @with_nodes
-async def test_a_divergent_replica_is_reported_and_rebuilt(nodes):
-    one, _, three = await nodes.three(Digested)
-    assert (await one.check()).equal == [[1, 2, 3]]
+async def test_replicas_that_differ_get_the_state_of_the_majority_or_else_the_leader(
+    nodes, values, kept
+):
+    groups = await nodes.three(Digested)
+    await groups[0].transfer(1)
+    assert (await groups[0].check()).equal == [[1, 2, 3]]
     events = nodes[1].events()
-    nodes[3].machine_of(1).machine.value = 99
-    assert (await one.check()).equal == [[1, 2], [3]]
-    event = await first_difference(events)
-    assert "rebuild the replica on node 3" in event.detail == one.status().warning
-    await nodes[3].rebuild_group(1)
-    assert (await one.check()).equal == [[1, 2, 3]]
-    assert await three.read("value", stale=True) == 1
-    assert not one.status().warning
+    for node, value in enumerate(values, 1):
+        nodes[node].machine_of(1).machine.value = value
+    await groups[0].check()
+    assert "the data differs" in (await first_difference(events)).detail
+    for group in groups:
+        await group.wait_for("value", kept.__eq__, timeout=30)
+    await until(lambda: not any(group.status().warning for group in groups))
+    assert (await groups[0].check()).equal == [[1, 2, 3]]
+    await nodes.stop(1)
+    assert await groups[2].propose(b"1", timeout=30) == kept + 1
+
+
+@with_nodes
+async def test_a_machine_on_disk_that_cannot_be_reset_is_not_discarded(nodes, caplog):
+    class Odd(Ledger):
+        def digest(self):
+            return int(self is made[3])
+
+    made = {n: Odd(nodes.path / f"ledger{n}") for n in (1, 2, 3)}
+    groups = [await nodes.open(n, partial(made.get, n)) for n in made]
+    await groups[0].propose(b"a", timeout=30)
+    await groups[0].check()
+    await until(lambda: "rebuild it by hand" in caplog.text)
+    assert not groups[2].status().failure
 
 
 async def first_difference(events):
