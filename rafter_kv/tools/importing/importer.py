@@ -14,8 +14,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from dataclasses import replace as changed
 from itertools import chain
-from typing import Final, Self
+from typing import Any, Final, Self, TypeAlias
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import (
@@ -51,6 +52,10 @@ FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY
 _FAILURES_MAX: Final = 10
 _KEY_BYTES: Final = 16
 """The least memory that a key takes beyond its name and value."""
+_DIFFERS: Final = "it exists with another value or expiration time; --replace overwrites it"
+
+FindDiffering: TypeAlias = Callable[[Client, int, Sequence[Entry]], Iterable[bool]]
+"""Tells for each entry whether the key that exists in a database differs from it."""
 
 
 @dataclass
@@ -79,7 +84,7 @@ class ImportCounts:
 @dataclass
 class _Batch:
     database: int
-    keys: list[bytes] = field(default_factory=list)
+    entries: list[Entry] = field(default_factory=list)
     commands: list[Command] = field(default_factory=list)
     size_bytes: int = 0
 
@@ -87,7 +92,13 @@ class _Batch:
 class _Sender:
     """One connection to each database; used by one thread at a time."""
 
-    def __init__(self, connect: Callable[[int], Client], stopping: threading.Event) -> None:
+    def __init__(
+        self,
+        connect: Callable[[int], Client],
+        stopping: threading.Event,
+        find_differing: FindDiffering | None,
+    ) -> None:
+        self.find_differing = find_differing
         self._connect = connect
         self._stopping = stopping
         self._clients: dict[int, Client] = {}
@@ -110,7 +121,8 @@ class _Sender:
         """
         outcome = ImportCounts()
         client = self.client(batch.database)
-        left = list(zip(batch.keys, batch.commands, strict=True))
+        existing: list[Entry] = []
+        left = list(zip(batch.entries, batch.commands, strict=True))
         end = time.monotonic() + PATIENCE_SECONDS
         while left:
             failure: RafterError | None = None
@@ -124,22 +136,35 @@ class _Sender:
                 has_space = any(map(_lacks_memory, replies)) and self._spreading.after_refusal(
                     client
                 )
-                for (key, command), reply in zip(left, replies, strict=True):
+                for (entry, command), reply in zip(left, replies, strict=True):
                     if isinstance(reply, RafterError) and is_to_be_repeated(reply):
                         failure = reply
-                        unsettled.append((key, command))
+                        unsettled.append((entry, command))
                     elif has_space and _lacks_memory(reply):
                         end = time.monotonic() + PATIENCE_SECONDS
-                        unsettled.append((key, command))
-                    else:
-                        _settle(outcome, key, reply)
+                        unsettled.append((entry, command))
+                    elif not _settle(outcome, entry.key, reply):
+                        existing.append(entry)
             if len(unsettled) < len(left):
                 end = time.monotonic() + PATIENCE_SECONDS
             left = unsettled
             if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
                 raise failure
-        self._spreading.after_writing(client, batch.size_bytes + _KEY_BYTES * len(batch.keys))
+        self._spreading.after_writing(client, batch.size_bytes + _KEY_BYTES * len(batch.entries))
+        self.count_existing(outcome, batch.database, existing)
         return outcome
+
+    def count_existing(self, outcome: ImportCounts, database: int, entries: list[Entry]) -> None:
+        """Count entries whose keys exist. If they are compared, those that differ have failed."""
+        if self.find_differing is None or not entries:
+            outcome.existing += len(entries)
+            return
+        verdicts = self.find_differing(self.client(database), database, entries)
+        for entry, differs in zip(entries, verdicts, strict=True):
+            if differs:
+                outcome.fail(entry.key, _DIFFERS)
+            else:
+                outcome.existing += 1
 
     def execute(self, client: Client, commands: Iterable[Command]) -> None:
         """Execute commands in their order; raise the first error."""
@@ -171,19 +196,19 @@ def is_to_be_repeated(error: RafterError) -> bool:
     return isinstance(error, Unavailable | UnknownOutcome)
 
 
-def _settle(outcome: ImportCounts, key: bytes, reply: object) -> None:
-    """Count a key by the reply to SET, RESTORE or RENAMENX."""
+def _settle(outcome: ImportCounts, key: bytes, reply: object) -> bool:
+    """Count a key by the reply to SET, RESTORE or RENAMENX. If it existed, return False instead."""
     if isinstance(reply, ServerError):
         if reply.code in FOR_ALL_KEYS:
             raise reply
-        if reply.code != "BUSYKEY":
-            outcome.fail(key, reply.message)
-            return
-        outcome.existing += 1
+        if reply.code == "BUSYKEY":
+            return False
+        outcome.fail(key, reply.message)
     elif reply is None or reply == 0:
-        outcome.existing += 1
+        return False
     else:
         outcome.imported += 1
+    return True
 
 
 class Importer:
@@ -191,14 +216,23 @@ class Importer:
 
     `connect` returns a new client for a database. Errors of earlier entries may be raised by any
     later call: RafterError when the import cannot go on. `outcome` is complete after `finish`.
+    Without `replace`, existing keys are kept, and those that `find_differing` names have failed.
     """
 
-    def __init__(self, connect: Callable[[int], Client], *, replace: bool) -> None:
+    def __init__(
+        self,
+        connect: Callable[[int], Client],
+        *,
+        replace: bool,
+        find_differing: FindDiffering | None = None,
+    ) -> None:
         self.outcome = ImportCounts()
         self._replace = replace
         self._stopping = threading.Event()
         self._pool = ThreadPoolExecutor(CONNECTIONS)
-        self._senders = [_Sender(connect, self._stopping) for _ in range(CONNECTIONS)]
+        self._senders = [
+            _Sender(connect, self._stopping, find_differing) for _ in range(CONNECTIONS)
+        ]
         # Idle workers, each with the outcome of its last batch.
         self._free: queue.SimpleQueue[tuple[_Sender, ImportCounts | BaseException]] = (
             queue.SimpleQueue()
@@ -230,10 +264,10 @@ class Importer:
         if batch.database != database:
             self._send_batch()
             batch = self._batch = _Batch(database)
-        batch.keys.append(entry.key)
+        batch.entries.append(changed(entry, more=iter(())))  # `more` belongs to the file's reader
         batch.commands.append(for_key(entry.key, command))
         batch.size_bytes += sum(len(text) for text in command if isinstance(text, bytes))
-        if len(batch.keys) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
+        if len(batch.entries) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
             self._send_batch()
 
     def finish(self) -> None:
@@ -244,7 +278,7 @@ class Importer:
 
     def _send_batch(self) -> None:
         batch, self._batch = self._batch, _Batch(self._batch.database)
-        if batch.keys:
+        if batch.entries:
             self._pool.submit(self._run, self._take_sender(), batch)
 
     def _take_sender(self) -> _Sender:
@@ -269,7 +303,11 @@ class Importer:
         outcome = ImportCounts()
         try:
             reply = _build(sender, database, entry, parts, self._replace)
-            _settle(outcome, entry.key, reply)
+            if reply == 0 and sender.find_differing is not None:  # the parts are consumed
+                outcome.fail(entry.key, "another client has created it; run the import again")
+            elif not _settle(outcome, entry.key, reply):
+                whole = changed(entry, value=next(parts, entry.value), more=parts)
+                sender.count_existing(outcome, database, [whole])
         except (Unavailable, UnknownOutcome) as error:
             # Parts cannot be repeated: a list would have them twice.
             outcome.fail(entry.key, f"{error}; run the import again")
@@ -280,7 +318,10 @@ class Importer:
 def _build(
     sender: _Sender, database: int, entry: Entry, parts: Iterator[Value], replace: bool
 ) -> object:
-    """Build a large value under a temporary key and rename it; return the last reply."""
+    """Build a large value under a temporary key and rename it; return the last reply.
+
+    If the key exists and stays, it returns None without reading `parts`.
+    """
     client, key = sender.client(database), entry.key
     name = name_beside(key)
 
@@ -346,16 +387,25 @@ def fitted(client: Client, value: Value) -> Value:
 
 def load_libraries(
     connect: Callable[[int], Client], sources: Sequence[bytes], *, replace: bool
-) -> int:
-    """Load function libraries; return how many, without those that exist. Raises RafterError."""
-    count = 0
+) -> tuple[int, list[str]]:
+    """Load function libraries. Raises RafterError.
+
+    Returns how many were loaded, and the names of those that exist with other code and were kept.
+    """
+    count, differing = 0, []
     with connect(0) as client:
         for source in sources:
             try:
                 client.call(b"FUNCTION", b"LOAD", *([b"REPLACE"] if replace else []), source)
                 count += 1
             except ServerError as error:
-                if not re.fullmatch("ERR Library .* already exists", error.message):
+                match = re.fullmatch("ERR Library '(.*)' already exists", error.message)
+                if match is None:
                     first_line = source[:100].partition(b"\n")[0].decode(errors="replace")
                     raise ServerError(f"{error.message} (loading {first_line})") from error
-    return count
+                found: Any = client.call(
+                    b"FUNCTION", b"LIST", b"LIBRARYNAME", match[1], b"WITHCODE", read_only=True
+                )
+                if all(each[b"library_code"] != source for each in found):
+                    differing.append(match[1])
+    return count, differing

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from xxhash import xxh3_128_intdigest
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
@@ -20,7 +22,7 @@ from rafter_kv.data.rdb.values import BloomData, JsonData, Value
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.all_groups import milliseconds
 from rafter_kv.tools.importing.exact_writer import checked, patiently
-from rafter_kv.tools.importing.import_commands import Command
+from rafter_kv.tools.importing.import_commands import Command, for_key
 
 TOLERANCE_MS: Final = 1000
 """Deadlines may differ by this much, and what expires this soon counts as gone."""
@@ -120,14 +122,22 @@ def read_target(
     client: Client, database: int, originals: Mapping[bytes, Copy]
 ) -> dict[bytes, Copy]:
     """Read the target's copies of keys. They must not be written meanwhile."""
-    copies = {
-        key: copy
+    filters = [
+        key
         for key, original in originals.items()
         if filter_bytes(original.payload) > _DUMPED_FILTER_BYTES_MAX
-        and (copy := _read_filter(client, database, key))
-    }
-    keys = [key for key in originals if key not in copies]
-    replies = ask(client, [b"SELECT", database], *_reads(keys, b"PEXPIRETIME"))[1:]
+    ]
+    return read_copies(client, database, [*originals], filters)
+
+
+def read_copies(
+    client: Client, database: int, keys: Sequence[bytes], filters: Iterable[bytes]
+) -> dict[bytes, Copy]:
+    """Read keys of the target. Those in `filters` may be Bloom filters of any size."""
+    copies = {key: copy for key in filters if (copy := _read_filter(client, database, key))}
+    keys = [key for key in keys if key not in copies]
+    reads = [for_key(key, each) for key in keys for each in _reads([key], b"PEXPIRETIME")]
+    replies = ask(client, [b"SELECT", database], *reads)[1:]
     return copies | dict(zip(keys, _copies(replies, 0), strict=True))
 
 
@@ -183,17 +193,31 @@ def _copies(replies: list[Any], base_ms: int) -> list[Copy]:
 
 def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
     """Return whether two copies are the same to an application. Raises RdbError."""
-    is_timely = abs((one.expires_ms or 0) - (other.expires_ms or 0)) <= TOLERANCE_MS
+    is_timely = have_same_deadline(one.expires_ms, other.expires_ms)
     if is_timely and (one.payload or b"")[:-10] == (other.payload or b"")[:-10]:
         return True  # but for the version in the footer
-    first, second = (_content(copy, now_ms + TOLERANCE_MS) for copy in (one, other))
+    first, second = (copy_content(copy, now_ms + TOLERANCE_MS) for copy in (one, other))
     return first == second and (is_timely or first is None)
 
 
-def _content(copy: Copy, at_ms: int) -> object:
-    if copy.payload is None or (copy.expires_ms is not None and copy.expires_ms <= at_ms):
+def have_same_deadline(one_ms: int | None, other_ms: int | None) -> bool:
+    """Return whether two keys expire at about the same time, or never."""
+    return abs((one_ms or 0) - (other_ms or 0)) <= TOLERANCE_MS
+
+
+def copy_content(copy: Copy, at_ms: int) -> object:
+    """Return the `content_of` a copy. Raises RdbError."""
+    if copy.payload is None:
         return None
-    value = value_of(copy.payload)
-    data_type = BY_CLASS[type(value)]
-    records = {*map(msgspec.msgpack.encode, data_type.content(iter([value]), at_ms))}
-    return (data_type.name, records) if records else None
+    return content_of(map(value_of, [copy.payload]), copy.expires_ms, at_ms)
+
+
+def content_of(parts: Iterator[Value], expires_ms: int | None, at_ms: int) -> object:
+    """Return a key's type and a digest of what it holds at a time; None if it is gone by then."""
+    if expires_ms is not None and expires_ms <= at_ms:
+        return None
+    first = next(parts)
+    data_type = BY_CLASS[type(first)]
+    records = map(msgspec.msgpack.encode, data_type.content(chain([first], parts), at_ms))
+    digest = sum(map(xxh3_128_intdigest, records))
+    return (data_type.name, digest) if digest else None

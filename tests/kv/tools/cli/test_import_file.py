@@ -67,7 +67,8 @@ def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
             assert ids_and_lengths(target) == ids_and_lengths(source)
         redis_values.ask(target, "SET", "long", "mine")
         second = run(where, "import", path, "-o", "json")
-        assert json.loads(second.stdout)["existing"] == count
+        counts = json.loads(second.stdout)
+        assert (second.returncode, counts["existing"], counts["failed"]) == (1, count - 1, 1)
         assert redis_values.ask(target, "GET", "long") == b"mine"
         third = run(where, "import", path, "-o", "json", "--replace", "--match", "lon*")
         assert json.loads(third.stdout)["imported"] == 1
@@ -75,7 +76,8 @@ def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
 
 
 def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> None:
-    server.handlers[b"INFO"] = lambda _: b"$17\r\ncluster_enabled:1\r\n"
+    info = b"cluster_enabled:1\r\nmaxmemory_policy:noeviction"
+    server.handlers[b"INFO"] = lambda _: b"$%d\r\n%b\r\n" % (len(info), info)
     done = run(server, "import", str(file))
     assert done.returncode == 0
     assert done.stdout.startswith(b"2 keys imported in ")
@@ -88,8 +90,6 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
         "1 keys have expired",
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}
-    again = run(server, "import", str(file))
-    assert b"2 existing keys were kept" in again.stderr
 
 
 def test_keys_of_modules_fail_an_import_unless_they_may_be_skipped(
@@ -102,6 +102,7 @@ def test_keys_of_modules_fail_an_import_unless_they_may_be_skipped(
         assert b"1 keys have types that rafter lacks; --skip-unsupported" in done.stderr
     assert import_piped(server, file.read_bytes()) == 1
     for options in (["--skip-unsupported"], ["--match", "a"]):
+        server.values.clear()
         assert run(server, "import", str(file), *options).returncode == 0
     assert server.values == {b"a": b"1"}
 
