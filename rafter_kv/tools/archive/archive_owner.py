@@ -32,7 +32,7 @@ def check_owner(folder: ArchiveFolder, nodes: Collection[str], last_file: str) -
     """
     if not folder.last_ms:
         return
-    if is_other_cluster(_newest_nodes(folder), nodes):
+    if is_other_cluster(newest_nodes(folder), nodes):
         raise ForeignArchive
     if last_file == RECOVERED:
         raise ForeignArchive("it belongs to the cluster from which this one was recovered")
@@ -47,7 +47,7 @@ def is_other_cluster(known: Collection[str], nodes: Collection[str]) -> bool:
     return bool(known and nodes) and {*known}.isdisjoint(nodes)
 
 
-def _newest_nodes(folder: ArchiveFolder) -> list[str]:
+def newest_nodes(folder: ArchiveFolder) -> list[str]:
     """Return the nodes in the newest file that can be read."""
     files = [*folder.chunks.items()][-_CHUNKS_TRIED:]
     files += [(ms, name) for ms, copies in folder.copies.items() for name in copies.values()]

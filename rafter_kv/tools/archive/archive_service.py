@@ -45,6 +45,7 @@ class Schedule(NamedTuple):
     copy_milliseconds: int
     prune: Callable[[ArchiveFolder, Callable[[], bool]], None]
     """Removes old files, until the function says that the time is up."""
+    omits_users: bool = False
 
 
 class ArchiveService:
@@ -188,6 +189,7 @@ class ArchiveService:
             tell=self._tell,
             keep_log=lambda positions: lease.renew(positions=positions),
             takes_over=takes_over,
+            omits_users=self._schedule.omits_users,
         )
         allowed_ms = moment_in(lease.last_file) or 0
         if archiver.damage or not folder.chunks:

@@ -116,8 +116,8 @@ class ArchiveSource:
             case reply:
                 raise unexpected_reply("an archive command", reply)
 
-    def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
-        return self._patiently(partial(users_for_backup, self._client, warn))
+    def users(self) -> list[bytes]:
+        return self._patiently(partial(users_for_backup, self._client))
 
     def mark(self, groups: int) -> Mark:
         """Write a barrier to each group with slots. The count changes only if slots have moved."""

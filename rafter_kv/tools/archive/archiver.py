@@ -71,6 +71,7 @@ class Archiver:
         tell: Callable[[str], None],
         keep_log: Callable[[dict[int, int]], None] = lambda _: None,
         takes_over: bool = False,
+        omits_users: bool = False,
     ) -> None:
         """Resume at the end of the archive, and take full copies at the given interval.
 
@@ -104,7 +105,7 @@ class Archiver:
         self._last_mark = b""
         self._users_digest = b""
         self._settings: dict[str, str] | None = None
-        self._warning = ""
+        self._omits_users = omits_users
         if not takes_over:
             self._take_up()
 
@@ -363,13 +364,8 @@ class Archiver:
 
     def _read_users(self) -> tuple[list[bytes] | None, bytes]:
         """Return the users of the cluster, and their digest."""
-        users = self._source.users(self._warn_once)
+        users = None if self._omits_users else self._source.users()
         return users, b"" if users is None else sha256(b"\n".join(users)).digest()
-
-    def _warn_once(self, warning: str) -> None:
-        if warning != self._warning:
-            self._warning = warning
-            self._tell(warning)
 
     def _write_chunk(self, mark: Mark) -> Written:
         folder = self._folder

@@ -91,7 +91,7 @@ def _remove_backups(store: FileStore, keep: int, written: str, known: set[str]) 
         return False
     own, others, is_done = [written], 0, True
     for name in sorted(filter(_DATED_NAME.fullmatch, names - {written}), reverse=True):
-        found = _nodes_of(store, name)
+        found = _nodes_of(store, name) or []
         if known.isdisjoint(found):
             others += 1
         else:
@@ -122,14 +122,19 @@ def _without_retries(backups: list[str], names: set[str]) -> list[str]:
     return scheduled
 
 
-def newest_of_clusters(store: FileStore, names: Iterable[str]) -> list[str]:
-    """Return the last backup of each cluster. Pass them in order: nodes change over time."""
+def newest_of_clusters(store: FileStore, names: Iterable[str]) -> dict[str, set[str]]:
+    """Return the last backup of each cluster, with all the nodes that it has had.
+
+    Pass the names in order: nodes change over time. Unreadable files are left out, and all old
+    ones that name no nodes count as one cluster.
+    """
     newest: dict[str, set[str]] = {}
     for name in names:
-        if nodes := {*_nodes_of(store, name)}:
+        if (found := _nodes_of(store, name)) is not None:
+            nodes = {*found} or {""}
             earlier = [each for each, known in newest.items() if known & nodes]
             newest[name] = nodes.union(*(newest.pop(each) for each in earlier))
-    return [*newest]
+    return newest
 
 
 def exact_moment_ms(store: FileStore, named_ms: int) -> int:
@@ -139,13 +144,13 @@ def exact_moment_ms(store: FileStore, named_ms: int) -> int:
     return named_ms
 
 
-def _nodes_of(store: FileStore, name: str) -> list[str]:
+def _nodes_of(store: FileStore, name: str) -> list[str] | None:
     try:
         with store.read(name) as file, suppress(BackupError):
             return BackupReader(file).header.nodes
     except OSError as error:
         complain(f"Warning: {printable(name)} cannot be read: {error.strerror}")
-    return []
+    return None
 
 
 def prune_archive(

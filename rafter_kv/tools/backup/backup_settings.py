@@ -6,14 +6,13 @@ hashes of passwords.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import chain
 from typing import Final
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import ClusterStatus, record_of
-from rafter_kv.client.connection import ServerError
-from rafter_kv.terminal.printing import complain, printable
+from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.terminal.printing import complain
 
 USERS_BYTES_MAX: Final = 900_000
 """Users must fit in the first block."""
@@ -33,16 +32,15 @@ def restore_settings(client: Client, values: dict[str, str]) -> None:
     complain(f"{len(values):,} settings restored")
 
 
-def users_for_backup(client: Client, warn: Callable[[str], None] = complain) -> list[bytes] | None:
-    """Return all users but `default`; None, with a warning, if they cannot be included."""
+def users_for_backup(client: Client) -> list[bytes]:
+    """Return all users but `default`. Raises RafterError, also if they cannot be included."""
+    advice = "--without-users leaves them out"
     try:
         lines = [line for name, line in _listed(client).items() if name != b"default"]
     except ServerError as error:
-        warn(f"Warning: users are not saved; that needs +acl|list: {printable(str(error))}")
-        return None
+        raise RafterError(f"saving the users needs +acl|list ({error}); {advice}") from error
     if sum(len(line) + 5 for line in lines) > USERS_BYTES_MAX:
-        warn(f"Warning: users are not saved: they exceed {USERS_BYTES_MAX:,} bytes")
-        return None
+        raise RafterError(f"the users exceed the limit of {USERS_BYTES_MAX:,} bytes; {advice}")
     return lines
 
 

@@ -14,7 +14,7 @@ from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.file_store import file_store
 from rafter_kv.tools.backup.timestamps import exact_text
 from rafter_kv.tools.cli.opened_files import Location, fail
-from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
+from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings, without_users_option
 from rafter_kv.tools.cli.termination import unwinding_on_sigterm
 
 if TYPE_CHECKING:
@@ -96,6 +96,7 @@ _HOUR_MILLISECONDS: Final = 3_600_000
     help="Stop monitoring a retired archive, and exit. Give its name in `rafter-cli status` "
     "instead of FOLDER. No file is removed.",
 )
+@without_users_option
 @pass_settings
 def archive(
     settings: Settings,
@@ -110,6 +111,7 @@ def archive(
     full: bool,
     takes_over: bool,
     forget: bool,
+    omits_users: bool,
 ) -> None:
     """Archive all changes continuously for point-in-time recovery.
 
@@ -136,7 +138,8 @@ def archive(
         if keep_hours is not None:
             prune_archive(folder, keep or 1, round(keep_hours * _HOUR_MILLISECONDS), is_time_up)
 
-    schedule = Schedule(every_seconds, lease_seconds, round(full_hours * _HOUR_MILLISECONDS), prune)
+    copy_ms = round(full_hours * _HOUR_MILLISECONDS)
+    schedule = Schedule(every_seconds, lease_seconds, copy_ms, prune, omits_users)
     connect = settings.connector()
     with unwinding_on_sigterm(), connect(0) as client:
         try:
@@ -158,8 +161,7 @@ def archive(
                 else:
                     written = service.run_once(takes_over=takes_over)
         except NotHolder as error:
-            plain = printable(f"a full copy is requested: {error}")
-            settings.output().fields({"requested": True}, plain=plain)
+            _report_request(settings, error)
             return
         except ForeignArchive as error:
             fail(f"{printable(name)}: {error}")
@@ -184,6 +186,11 @@ def _forget(settings: Settings, name: str) -> None:
         except NotHolder as error:
             fail(f"{printable(str(error))}: stop it first")
     settings.output().fields({"forgotten": name}, plain="OK")
+
+
+def _report_request(settings: Settings, reason: Exception) -> None:
+    plain = printable(f"a full copy is requested: {reason}")
+    settings.output().fields({"requested": True}, plain=plain)
 
 
 def _report(settings: Settings, moment_ms: int, written: Written | None) -> None:

@@ -19,10 +19,10 @@ from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafter_kv.tools.backup.backup_settings import users_for_backup
 from rafter_kv.tools.backup.file_store import file_store, is_remote, split_location
 from rafter_kv.tools.backup.timestamps import timestamp_text
-from rafter_kv.tools.cli.chosen_backup import chosen_backup
+from rafter_kv.tools.cli.chosen_backup import Purpose, chosen_backup, newest_backups
 from rafter_kv.tools.cli.health import record_backup
 from rafter_kv.tools.cli.opened_files import Location, fail, opened_input, opened_output
-from rafter_kv.tools.cli.options import Settings, pass_settings
+from rafter_kv.tools.cli.options import Settings, pass_settings, without_users_option
 
 if TYPE_CHECKING:
     from rafter_kv.tools.backup.backup_entries import SnapshotCounts
@@ -67,6 +67,8 @@ def backup() -> None:
     With --keep N, FILE is a directory of timestamped backups, and the newest N of this cluster are
     kept. Backups of other clusters are never removed.
 
+    It fails if the users cannot be included, unless --without-users leaves them out.
+
     FILE may be `-` for standard output, or s3://BUCKET/KEY for S3-compatible storage.
     """
 
@@ -74,8 +76,9 @@ def backup() -> None:
 @backup.command(_TAKE, hidden=True)
 @click.argument("name", metavar="FILE", type=Location(allow_dash=True))
 @click.option("--keep", metavar="N", type=click.IntRange(1), help="Keep the newest N backups.")
+@without_users_option
 @pass_settings
-def take(settings: Settings, name: str, keep: int | None) -> None:
+def take(settings: Settings, name: str, keep: int | None, omits_users: bool) -> None:
     """Back up the whole cluster into FILE, or `-` for standard output."""
     from rafter_kv.tools.archive.retention import prune_backups, unused_name
     from rafter_kv.tools.backup.backup_file import BackupWriter, Header
@@ -93,7 +96,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     except OSError as error:
         fail(f"{printable(name)} cannot be written: {error.strerror}")
     with settings.client() as client, BackupSource(client) as source:
-        users = users_for_backup(client)
+        users = None if omits_users else users_for_backup(client)
         moment_ms = source.prepare()
         if store is not None:
             name = os.path.join(name, unused_name(store, moment_ms))
@@ -210,13 +213,18 @@ def verify(settings: Settings, name: str) -> None:
 
     Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
     the restore points and each FLUSHALL and FLUSHDB. In a FOLDER from `backup --keep`, verifies the
-    newest backup.
+    newest backup, which you must name if several clusters have written there. Beside an archive,
+    it verifies the newest backup of each cluster.
     """
     from rafter_kv.tools.cli.archive_verify import verify_archive
 
-    name, newest_ms = chosen_backup(name)
+    name, newest_ms = chosen_backup(name, purpose=Purpose.VERIFY)
     if newest_ms is not None:
         verify_archive(settings, name)
+        for beside in newest_backups(name):
+            with opened_input(beside) as (file, _):
+                _, counts = verified(file, beside, is_seekable=True)
+            complain(f"{printable(beside)} is sound: {counts.keys:,} keys")
         return
     with opened_input(name) as (file, size_bytes):
         header, counts = verified(file, name, is_seekable=size_bytes is not None)

@@ -18,7 +18,7 @@ from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.file_store import is_remote
 from rafter_kv.tools.backup.timestamps import Timestamp, exact_text
-from rafter_kv.tools.cli.chosen_backup import chosen_backup
+from rafter_kv.tools.cli.chosen_backup import Purpose, chosen_backup
 from rafter_kv.tools.cli.import_progress import shown_progress
 from rafter_kv.tools.cli.opened_files import EXIT_ERROR, Location, fail
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
@@ -75,9 +75,11 @@ def drill(
     """Restore into a temporary local node, and compare the result.
 
     Restores FILE, or the newest backup or restore point in FOLDER. Exits with code 1 if that fails,
-    or if keys, values, TTLs, scripts or functions differ. No cluster is contacted, except for
-    --record. Large data is restored part by part: the drill needs memory, and space in TMPDIR,
-    for the largest group plus --part-mib.
+    or if keys, values, TTLs, scripts or functions differ, or if FOLDER has backups of several
+    clusters. No cluster is contacted, except for --record.
+
+    Large data is restored part by part: the drill needs memory, and space in TMPDIR, for the
+    largest group plus --part-mib.
     """
     try:
         _drill(settings, name, to_ms, age_seconds_max, part_mib)
@@ -109,7 +111,7 @@ def _drill(
         raise click.UsageError(f"{printable(name)} does not exist")
     started, started_seconds = time.monotonic(), time.time()
     try:
-        name, newest_ms = chosen_backup(name, to_ms, prefers_archive=False)
+        name, newest_ms = chosen_backup(name, to_ms, Purpose.DRILL)
         point_ms = to_ms if newest_ms and to_ms is not None else newest_ms
         with unwinding_on_sigterm():
             source, expected, restored, parts, restore_seconds = _restore_parts(

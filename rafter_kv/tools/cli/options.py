@@ -169,6 +169,14 @@ BYTES: Final = _parameter_type("TEXT", os.fsencode)
 """An argument as the bytes that were typed, whatever their encoding."""
 
 
+without_users_option: Final = click.option(
+    "--without-users",
+    "omits_users",
+    is_flag=True,
+    help="Do not save the users. Otherwise it is an error if they cannot be included.",
+)
+
+
 def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
     if value is not None:
         setattr(ctx.ensure_object(Settings), str(param.name), value)

@@ -28,6 +28,7 @@ def archiving(
     told: list[str] | None = None,
     *,
     takes_over: bool = False,
+    omits_users: bool = False,
 ) -> Iterator[Archiver]:
     """Begin as a process does that was started anew."""
     with Client([cluster.endpoint]) as client:
@@ -38,6 +39,7 @@ def archiving(
             copy_milliseconds=HOUR_MS,
             tell=tell,
             takes_over=takes_over,
+            omits_users=omits_users,
         )
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.client.connection import Unavailable
+from rafter_kv.client.connection import RafterError, Unavailable
 from rafter_kv.data.machine.steps import FINISH, HOLD, TOGETHER
 from rafter_kv.tools.archive import archive_source
 from rafter_kv.tools.archive.archive_check import ArchiveCheck, open_restore_point
@@ -327,16 +327,17 @@ def test_each_restore_point_has_its_users_and_only_changes_take_space(
     assert sum(b"alice" in path.read_bytes() for path in tmp_path.glob("*.log")) == 2
 
 
-def test_without_the_right_to_list_users_keys_are_archived_with_one_warning(
+def test_without_the_right_to_list_users_nothing_is_archived_unless_they_are_left_out(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
-    told: list[str] = []
-    with archiving(cluster, tmp_path, told) as archiver:
+    with archiving(cluster, tmp_path) as archiver:
         archiver.step()
         cluster.handlers[b"ACL"] = lambda _: b"-NOPERM no\r\n"
+        with pytest.raises(RafterError, match=r"\+acl\|list.*--without-users"):
+            archiver.step()
+    with archiving(cluster, tmp_path, omits_users=True) as archiver:
         assert archiver.step() is not None
         assert archiver.step() is None
-    assert ["+acl|list" in line for line in told] == [True]
     with open_restore_point(opened(tmp_path), None) as moment:
         assert moment.users is None
 

@@ -2,8 +2,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from rafter_kv.client.connection import ServerError
-from rafter_kv.tools.backup.backup_settings import restore_users, users_for_backup
+from rafter_kv.client.connection import RafterError
+from rafter_kv.tools.backup.backup_settings import USERS_BYTES_MAX, restore_users, users_for_backup
 
 LINES = [b"user %b on -@all" % name for name in (b"default", b"me", b"old", b"new")]
 
@@ -15,6 +15,6 @@ def test_a_restore_never_locks_its_operator_out(replace: bool, names: list[bytes
     assert [each.args[2:4] for each in call.call_args_list[2:]] == [(n, b"reset") for n in names]
 
 
-def test_a_backup_without_the_right_to_list_users_warns(capfd: pytest.CaptureFixture[str]) -> None:
-    assert users_for_backup(Mock(call=Mock(side_effect=ServerError("NOPERM no")))) is None
-    assert "+acl|list" in capfd.readouterr().err
+def test_users_that_do_not_fit_into_a_backup_are_an_error() -> None:
+    with pytest.raises(RafterError, match="exceed the limit"):
+        users_for_backup(Mock(call=Mock(return_value=[b"user big ~" + b"x" * USERS_BYTES_MAX])))

@@ -79,9 +79,9 @@ def test_a_flush_is_listed_once_with_the_time_that_undoes_it(
     assert restored(tmp_path, to_ms) == cluster.expected(names_of_marks(cluster)[0])
 
 
-def test_a_newer_backup_beside_an_archive_is_pointed_out(directory: Path) -> None:
+def test_a_newer_backup_beside_an_archive_is_verified_too(directory: Path) -> None:
     name = dated_name(1_800_000_000_000)
     (directory / name).touch()
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert b"3 restore points" in done.stdout
-    assert f"although {name} is newer".encode() in done.stderr
+    assert (done.returncode, f"{name}: not a rafter backup".encode() in done.stderr) == (1, True)

@@ -144,3 +144,13 @@ def test_a_file_named_almost_like_a_subcommand_gets_a_hint(
     variables = environment(str(server.endpoint))
     done = warm.run("rafter_kv.cli", "backup", word, environment=variables, directory=tmp_path)
     assert (done.returncode, b"did you mean" in done.stderr) == (0, is_typo)
+
+
+def test_a_backup_that_cannot_include_the_users_fails_unless_they_are_left_out(
+    server: ClusterServer, tmp_path: Path
+) -> None:
+    server.handlers[b"ACL"] = lambda _: b"-NOPERM no\r\n"
+    done = run(server, "backup", str(tmp_path / "backup"))
+    assert (done.returncode, [*tmp_path.iterdir()]) == (1, [])
+    assert b"+acl|list" in done.stderr
+    assert run(server, "backup", "--without-users", str(tmp_path / "backup")).returncode == 0
