@@ -1,4 +1,4 @@
-"""SAVE, BGSAVE and LASTSAVE: snapshots of the replicas on this node.
+"""SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE: snapshots of the replicas on this node.
 
 Every acknowledged write is on disk without them; a snapshot shortens the next start.
 """
@@ -23,6 +23,7 @@ BEGIN_SAVE: Final = "begin-save"
 """A query for each shard: take snapshots, and show their progress in INFO."""
 
 _STARTED: Final = "+Background saving started"
+_REWRITING: Final = "+Background append only file rewriting started"
 _IN_PROGRESS: Final = "-ERR Background save already in progress"
 _FAILED: Final = "-ERR a snapshot failed; see the node's log"
 _LOOK_SECONDS: Final = 0.05
@@ -36,8 +37,10 @@ def _state(connection: ClientConnection) -> Mapping[str, Any]:
     return connection.front_end.server_info(()).get("Persistence", {})
 
 
-def _begin(connection: ClientConnection, slot: ReplySlot, position: int) -> Result:
-    return connection.front_end.clients.watch.ask([BEGIN_SAVE], lambda _: _STARTED, slot, position)
+def _begin(
+    connection: ClientConnection, slot: ReplySlot, position: int, reply: str = _STARTED
+) -> Result:
+    return connection.front_end.clients.watch.ask([BEGIN_SAVE], lambda _: reply, slot, position)
 
 
 @local(b"BGSAVE", -1, _FLAGS, "1.0.0", "Starts snapshots of the node's replicas.", differs=_NO_FILE)
@@ -80,9 +83,7 @@ def _last_save(connection: ClientConnection, _command: list[bytes]) -> Result:
     return int(_state(connection).get("rdb_last_save_time", 0))
 
 
-@local(b"BGREWRITEAOF", 1, _FLAGS, "1.0.0", "Refused: log compaction is automatic.")
-def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    return (
-        "-ERR not supported: every acknowledged write is on disk, and there is no dump.rdb to "
-        "copy; use redis-cli --rdb"
-    )
+@local(b"BGREWRITEAOF", 1, _FLAGS, "1.0.0", "Starts snapshots, after which the log is compacted.",
+       differs="Does the same as `BGSAVE SCHEDULE`, and writes no append-only file.")  # fmt: skip
+def _rewrite_log(connection: ClientConnection, _command: list[bytes]) -> Result:
+    return _begin(connection, connection.own_slot(), connection.current_position, _REWRITING)

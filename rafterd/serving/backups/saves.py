@@ -63,10 +63,16 @@ class Saves:
 
 
 def save_information(shared: SharedState) -> dict[str, object]:
-    """Return the fields of INFO about saves. The time advances when all shards have saved."""
+    """Return the fields of INFO about the disk. The time advances when all shards have saved."""
     times = [shared.counter_words(shard)[Counter.SAVED_SECONDS] for shard in range(shared.shards)]
+    saving = min(1, shared.total(Counter.SAVING))
+    status = "err" if shared.total(Counter.SAVE_FAILED) else "ok"
     return {
-        "rdb_bgsave_in_progress": min(1, shared.total(Counter.SAVING)),
+        "rdb_bgsave_in_progress": saving,
         "rdb_last_save_time": min(times),
-        "rdb_last_bgsave_status": "err" if shared.total(Counter.SAVE_FAILED) else "ok",
+        "rdb_last_bgsave_status": status,
+        "aof_rewrite_in_progress": saving,
+        "aof_last_bgrewrite_status": status,
+        "aof_last_write_status": "err" if shared.total(Counter.WAL_IS_DISK_FULL) else "ok",
+        "aof_current_size": shared.total(Counter.WAL_DISK_BYTES),
     }

@@ -14,6 +14,7 @@ def test_the_same_names_and_forms_are_accepted_as_in_redis(tmp_path: Path) -> No
         *(case for case in defaults.items() if not case[0].startswith("set-max-listpack")),  # 7.2
         ("save", "900 1 300 10"), ("save", "900"), ("appendonly", "1"), ("appendfsync", "x"),
         ("hz", "many"), ("repl-backlog-size", "2MB"),
+        ("appendonly", "no"),  # Redis does not shut down while it writes its first file
     ]  # fmt: skip
     with (
         running_redis_cluster(tmp_path) as port,
