@@ -102,6 +102,8 @@ def test_scan_at_a_replica_also_lists_what_it_may_have_led(
     restart(front_end)
     with redis.Redis(port=shard.port) as client:
         assert client.scan()[1] == keys_of(OWN)
+        assert [client.keys(), client.dbsize()] == [[], 0]
+        client.readonly()
         assert client.keys() == keys_of([2, 6])
         assert client.dbsize() == 2
 
@@ -128,6 +130,28 @@ def test_a_former_primary_adds_nothing_to_the_sums_of_a_client_that_knows_its_su
         client.readonly()
         assert [client.keys(), client.dbsize()] == [keys_of(OWN), len(OWN)]
         assert client.pipeline().keys().dbsize().execute() == [keys_of(OWN), len(OWN)]
+
+
+def test_a_former_primary_adds_nothing_to_the_sums_of_a_monitor_that_sends_no_keys(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    lose_groups(front_end, dict.fromkeys(OWN, 2))
+    with redis.Redis(port=shard.port) as client:
+        assert [client.keys(), client.dbsize(), client.randomkey()] == [[], 0, None]
+        assert client.pipeline().keys().dbsize().execute() == [[], 0]
+        assert client.info("keyspace")["db0"]["keys"] == 0
+
+
+def test_a_former_primary_counts_its_only_group_rather_than_that_of_its_new_primary(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    keys = [key for key in keys_of([*front_end.groups]) if slot_of(key) >= 8192]
+    front_end.move(range(16384), 2)
+    front_end.move(range(8192, 16384), 4)
+    front_end.leaders[2] = 2
+    lose_groups(front_end, {4: 3})
+    with redis.Redis(port=shard.port) as client:
+        assert [sorted(client.keys()), client.dbsize()] == [keys, len(keys)]
 
 
 def test_a_former_primary_answers_for_its_group_if_the_client_cannot_know_its_successor(
