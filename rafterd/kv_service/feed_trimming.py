@@ -1,6 +1,6 @@
 """Trims the streams of change feeds to their MAXBYTES, and before they take the memory of keys.
 
-A feed with NOEVICT is trimmed only to its MAXBYTES.
+A feed with NOEVICT is trimmed only to its MAXBYTES, and of what was read beyond the default MAXLEN.
 
 Each replica judges by the memory of its own node. It does no harm if several send a TRIM, or if one
 arrives late: it names the feed's token and the first ID to keep.
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafter_core.features import FEED_BYTES_LEVEL
-from rafter_kv.data.commands.feeds import TRIM
+from rafter_kv.data.commands.feeds import TRIM, first_unread
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.machine.steps import TOGETHER
@@ -32,6 +32,8 @@ RESERVED_PARTS: Final = 16
 TEMPORARY_PARTS: Final = 128
 """The same for those with a TTL."""
 RESERVED_BYTES_MIN: Final = 64 << 10
+OVERGROWN_PERCENT: Final = 105
+"""Writes such as EXPIRE are allowed at the limit, but add entries. Unread ones stop them here."""
 
 
 class FeedTrimming:
@@ -89,9 +91,11 @@ class FeedTrimming:
         """Divide the memory that is left, just after it was measured. A limit of 0 is none."""
         spare_bytes = limit_bytes * TRIM_PERCENT // 100 - used_bytes
         self._limit_bytes, self._allowed = limit_bytes, {}
+        is_far_over = 0 < limit_bytes * OVERGROWN_PERCENT // 100 <= used_bytes
         for group in sorted(self._homes & self._services.keys()):
             databases = self._services[group].machine.databases
             for feed in databases.feeds.feeds:
+                feed.is_overgrown = is_far_over and self._surplus(group, feed) > 0
                 if _gives_way(feed) and limit_bytes:
                     # Keys and other streams grow too, until the next measurement.
                     change_bytes = min(spare_bytes, spare_bytes // 2)
@@ -105,9 +109,33 @@ class FeedTrimming:
             return
         databases = service.machine.databases
         for feed in databases.feeds.feeds:
-            may_trim = feed.is_home and feed.token not in self._trimming
-            if may_trim and (kept := self._first_kept(databases, feed)):
-                self._trim(group, feed, kept)
+            if feed.is_home and feed.token not in self._trimming:
+                kept = max(self._first_kept(databases, feed), self._end_of_read(group, feed))
+                if kept:
+                    self._trim(group, feed, kept)
+
+    def _surplus(self, group: int, feed: Feed) -> int:
+        """Return how many entries a feed has kept beyond its MAXLEN, even mid-entry."""
+        machine = self._services[group].machine
+        if not (feed.is_home and feed.definition.keeps_unread(machine.feature_level())):
+            return 0
+        stream = machine.databases.find(feed.database).table.get_object(feed.stream)
+        return len(stream) - feed.definition.maxlen if isinstance(stream, Stream) else 0
+
+    def _end_of_read(self, group: int, feed: Feed) -> int:
+        """Return the ID below which whole chunks of that surplus were read, or 0 for none."""
+        surplus, end = self._surplus(group, feed), 0
+        if surplus <= feed.definition.maxlen // 8:  # or a TRIM would follow most log entries
+            return 0
+        stream = self._services[group].machine.databases.find(feed.database).look_at(feed.stream, 0)
+        assert isinstance(stream, Stream), "it has a surplus"
+        unread_id = first_unread(stream)
+        for chunk in stream.entries.chunks:
+            surplus -= len(chunk)
+            if surplus < 0 or chunk.id_at(-1) >= unread_id:
+                break
+            end = chunk.id_at(-1) + 1
+        return end
 
     def _first_kept(self, databases: Databases, feed: Feed) -> int:
         """Return the ID below which entries must go, or 0 for none."""

@@ -11,10 +11,13 @@ from rafter_kv.data.command_spec import Routing, Trait
 from rafter_kv.data.commands.combining import all_ok, concatenated, summed
 from rafter_kv.data.commands.declare import NONE, data_commands
 from rafter_kv.data.commands.overlaid_keys import from_below
+from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.commands.streams import xtrim
 from rafter_kv.data.state.feed_definition import unpack_definition
 from rafter_kv.data.state.feed_set import FEEDS_MAX, Change, Feed
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.consumer_group import ConsumerGroup
+from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.slot_table import unpack_table
 
@@ -124,15 +127,33 @@ def confirm(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
 @command(TRIM, 4, _FLAGS, summary="Trims the stream of a change feed.", level=FEED_BYTES_LEVEL,
          traits=_ESCAPING)  # fmt: skip
 def trim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """TRIM stream token id: XTRIM with MINID, if the key is still the stream of that feed."""
+    """TRIM stream token id: XTRIM with MINID, if the key is still the stream of that feed.
+
+    With NOEVICT and no MAXBYTES it removes nothing that is unread, whatever the sender has seen.
+    """
     feed = _find(keyspace, arguments)
     if feed is None or not feed.is_home:
         return 0
     if feed.definition.is_noevict and not feed.definition.maxbytes:
-        return 0  # the sender has yet to learn of NOEVICT
+        if not feed.definition.keeps_unread(keyspace.databases.level):
+            return 0  # the sender has yet to learn of NOEVICT
+        stream = keyspace.look_at(feed.stream, now_ms)
+        if not isinstance(stream, Stream) or parse_id(arguments[3]) > first_unread(stream):
+            return 0
     plain = [b"XTRIM", feed.stream, b"MINID", arguments[3]]
     keyspace.note_command(plain, now_ms)  # for the target of a migration, which may lack the feed
     return xtrim(keyspace, plain, now_ms)
+
+
+def first_unread(stream: Stream) -> int:
+    """Return the ID below which all consumer groups have acknowledged all; 0 without a group."""
+    ends: list[int] = []
+    group: ConsumerGroup
+    for group in stream.groups.values():
+        ends.append(group.last_id + 1)
+        if len(group.pending):
+            ends.append(group.pending.first_id)
+    return min(ends, default=0)
 
 
 def _find(keyspace: KeySpace, arguments: Arguments) -> Feed | None:

@@ -21,6 +21,7 @@ _WITH_VALUE: Final = frozenset(
     restore""".split()
 )
 _FREE_IDS_MIN: Final = 1 << 32
+_ANY_LENGTH: Final = 1 << 60
 
 
 def can_append(databases: Databases, feed: Feed, now_ms: int) -> bool:
@@ -100,7 +101,8 @@ class FeedWriter:
         keyspace, key, now_ms = self._databases.open(feed.database), feed.stream, self._now_ms
         # A migration repeats the writes to a large stream at its target, one command at a time.
         is_observed = keyspace.is_observed(COMMAND)
-        maxlen, stream = feed.definition.maxlen, None
+        keeps_unread = feed.definition.keeps_unread(self._databases.level)
+        maxlen, stream = _ANY_LENGTH if keeps_unread else feed.definition.maxlen, None
         for _ in range(1 if is_observed else min(len(feed.outbox), 2 * STEPS_PER_SLICE)):
             fields = feed.next_entry()
             if fields is None:

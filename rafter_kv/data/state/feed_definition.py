@@ -4,6 +4,8 @@ from typing import Final
 
 import msgspec
 
+from rafter_core.features import FEED_UNREAD_LEVEL
+
 MAXLEN_DEFAULT: Final = 100_000
 
 
@@ -21,6 +23,13 @@ class FeedDefinition(msgspec.Struct, frozen=True, array_like=True):
     """From feature level 4 on. 0 stands for no limit, and is not stored."""
     is_noevict: bool = False
     """Whether the memory limit never trims the stream. From level 5 on; False is not stored."""
+
+    def keeps_unread(self, level: int) -> bool:
+        """Return whether `maxlen` spares unread entries at a feature level.
+
+        The stored form does not tell the default from the same number given as MAXLEN.
+        """
+        return self.is_noevict and self.maxlen == MAXLEN_DEFAULT and level >= FEED_UNREAD_LEVEL
 
     def pack(self) -> bytes:
         """Return the form for log entries and snapshots."""

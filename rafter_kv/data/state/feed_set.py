@@ -62,6 +62,8 @@ class Feed:
         self.outbox_bytes = 0
         self.is_blocked = False
         """Not replicated: whether the leader refuses changes until the outbox moves again."""
+        self.is_overgrown = False
+        """Not replicated: whether it refuses them until unread entries or keys free memory."""
         self.is_home = False
         """Whether this group owns the stream. The following fields count only there."""
         self.sequence = 0
@@ -78,7 +80,7 @@ class Feed:
     @property
     def refuses_writes(self) -> bool:
         """Whether the leader refuses matching writes."""
-        return self.is_blocked or self.is_full
+        return self.is_blocked or self.is_overgrown or self.is_full
 
     def matches(self, key: bytes) -> bool:
         """Return whether the pattern matches a key."""
@@ -205,7 +207,7 @@ class FeedSet:
                 table.group_by_slot[slot_of(feed.stream)] == group,
             )
             if was_home and not feed.is_home:
-                feed.outbox, feed.outbox_bytes = deque(), 0
+                feed.outbox, feed.outbox_bytes, feed.is_overgrown = deque(), 0, False
 
     # Snapshots --------------------------------------------------------------------------------
 

@@ -2,8 +2,10 @@
 
 import pytest
 
+from rafter_core.features import FEED_UNREAD_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.feeds import CREATE, DROP, TRIM
+from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.state.feed_definition import FeedDefinition
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
@@ -102,3 +104,69 @@ def test_a_feed_with_noevict_is_trimmed_only_to_its_maxbytes(maxbytes, length):
     trimming.follow_memory(1 << 20, 1)
     bench.send("length", "XLEN s", sequence=0)
     assert bench.settle()["length"] == length
+
+
+@pytest.fixture
+def short_default(monkeypatch):
+    monkeypatch.setattr("rafter_kv.data.state.feed_definition.MAXLEN_DEFAULT", 100)
+
+
+def with_a_backlog(level=FEED_UNREAD_LEVEL, maxlen=100):
+    """Return a group whose feed has had 1,000 changes, and a function that asks it."""
+    bench = with_a_large_stream(maxbytes=0, maxlen=maxlen, is_noevict=True)
+    bench.machine.feature_level = lambda: level
+
+    def ask(*commands):
+        bench.send("asked", *commands)
+        return bench.settle()["asked"]
+
+    ask(*["SET a 1"] * 900)
+    return bench, ask
+
+
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("short_default")
+@pytest.mark.parametrize(
+    ("level", "maxlen", "length"), [(8, 100, 1000), (7, 100, 100), (8, 99, 99)]
+)
+def test_noevict_lifts_the_default_maxlen_from_level_8_on(level, maxlen, length):
+    bench, ask = with_a_backlog(level, maxlen)
+    FeedTrimming(LanesTo(bench), {1: bench.service}).poll(1)
+    assert ask("XLEN s") == length
+
+
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("short_default")
+def test_beyond_the_default_maxlen_only_what_all_groups_have_acknowledged_is_trimmed():
+    bench, ask = with_a_backlog()
+    stream = bench.machine.databases.find(0).look_at(b"s", 0)
+    ids = [id_text(chunk.id_at(at)) for chunk in stream.entries.chunks for at in range(len(chunk))]
+
+    def kept():
+        FeedTrimming(LanesTo(bench), {1: bench.service}).poll(1)
+        return ask("XLEN s")
+
+    ask("XGROUP|CREATE CREATE s fast $", "XGROUP|CREATE CREATE s slow 0")
+    assert kept() == 1000
+    ask("XREADGROUP GROUP slow worker STREAMS s >")
+    assert kept() == 1000
+    ask([b"XACK", b"s", b"slow", *ids[:450], *ids[451:]])
+    assert 550 <= kept() < 1000
+    assert ask([TRIM, b"s", b"7", ids[451]]) == 0
+    ask([b"XACK", b"s", b"slow", ids[450]])
+    assert 100 <= kept() < 550
+
+
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("short_default")
+def test_unread_entries_far_beyond_the_memory_limit_stop_even_writes_that_add_no_data():
+    bench, ask = with_a_backlog()
+    trimming = FeedTrimming(LanesTo(bench), {1: bench.service})
+    trimming.housekeep()
+    trimming.follow_memory(1000, 1000)
+    assert ask("EXPIRE a 100") == 1
+    trimming.follow_memory(1050, 1000)
+    assert "no memory for more unread entries" in ask("EXPIRE a 100")
+    assert ask("XTRIM s MAXLEN 0") == 1001
+    trimming.follow_memory(1050, 1000)
+    assert ask("EXPIRE a 100") == 1
