@@ -33,6 +33,29 @@ def test_the_conversation_of_an_agent_survives_its_leader(cluster: Cluster, tmp_
     assert answers == re.findall(r"^You have said.*", GUIDE, re.MULTILINE)
 
 
+STORE = """
+import sys
+from langgraph.store.redis import RedisStore
+
+with RedisStore.from_conn_string(sys.argv[1]) as store:
+    store.setup()
+    for name, age in ("bob", 1), ("will", 2), ("will", 3):
+        store.put((name,), "profile", {"age": age})
+    seen = [[item.value["age"] for item in store.search((name,))] for name in ("bob", "will")]
+    seen.append(store.get(("will",), "profile").value["age"])
+    store.delete(("will",), "profile")
+    print(seen, store.list_namespaces())
+"""
+
+
+def test_a_stop_word_is_a_namespace_like_any_other(cluster: Cluster, tmp_path: Path) -> None:
+    wait_for(cluster[1].has_all_commands)
+    log, libraries = tmp_path / "store.log", str(PROGRAMS / "langgraph")
+    url = f"redis://{HOST}:{cluster[1].client_port}"
+    with running(log, "python", "-c", STORE, url, url=url, PYTHONPATH=libraries) as program:
+        assert next_line(program, log) == "[[1], [3], 3] [('bob',)]"
+
+
 def test_a_value_is_inserted_once(cluster: Cluster) -> None:
     wait_for(cluster[1].has_all_commands)
     program = UNIQUE.replace("7379", str(cluster[1].client_port))

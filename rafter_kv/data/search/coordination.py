@@ -6,10 +6,15 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
-from rafter_core.features import FEATURE_LEVEL, SEARCH_PORTIONS_LEVEL, SEARCH_RULES_LEVEL
+from rafter_core.features import (
+    FEATURE_LEVEL,
+    SEARCH_PORTIONS_LEVEL,
+    SEARCH_RULES_LEVEL,
+    STOP_WORDS_LEVEL,
+)
 from rafter_core.slices import Incremental
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
-from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, Request
+from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, SEEK_STOP_WORDS, Request
 from rafter_kv.data.search.language.schema import schema_of
 from rafter_kv.data.search.parts import (
     Summary,
@@ -108,7 +113,9 @@ def _gathering(
     has_portions = groups.can_resume and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
     prefix = IN_PORTIONS if has_portions else b""
     if request is not None and groups.level >= SEARCH_RULES_LEVEL:
-        command = [*command[:3], APPROXIMATE if groups.may_approximate else REVISED, *command[3:]]
+        rules = [APPROXIMATE if groups.may_approximate else REVISED]
+        rules += [SEEK_STOP_WORDS] if groups.level >= STOP_WORDS_LEVEL else []
+        command = [*command[:3], *rules, *command[3:]]
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER

@@ -157,7 +157,7 @@ def _converter(field: Field, schema: Schema) -> Callable[[bytes], object]:
         return lambda value: _tags_of(field, value)
     if field.flags & {b"NOINDEX", b"INDEXEMPTY", b"SORTABLE"}:
         return lambda value: finish(_text(field, [value], schema))
-    return lambda value: Text([words_of(value, stop_words)], b"")
+    return lambda value: Text([words_of(value, stop_words) or words_of(value, frozenset())], b"")
 
 
 def _suitable(value: object, kind: str, text: bytes) -> object:
@@ -192,12 +192,14 @@ def _entry(field: Field, values: list[Any], schema: Schema) -> Incremental[objec
 
 
 def _text(field: Field, values: list[bytes], schema: Schema) -> Incremental[Text]:
+    """Return the entry of a TEXT field. A value keeps its stop words if it has no other words."""
     pages: list[list[bytes] | None] = []
     for value in () if b"NOINDEX" in field.flags else values:
         if pages:
             pages.append(None)
         if value:
-            pages += yield from splitting(value, schema.stop_words)
+            words = yield from splitting(value, schema.stop_words)
+            pages += words if any(words) else (yield from splitting(value, frozenset()))
         elif b"INDEXEMPTY" in field.flags:
             pages.append([b""])
     return Text(pages, sort_text(field, values[0]) if b"SORTABLE" in field.flags else b"")

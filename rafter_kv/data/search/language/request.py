@@ -19,6 +19,8 @@ Without it a group parses, scores and loads as release 0.5 does, since other gro
 """
 APPROXIMATE: Final = b"RAFTER.APPROXIMATE"
 """In place of REVISED, it also lets a group rule out vectors by their sign bits."""
+SEEK_STOP_WORDS: Final = b"RAFTER.STOPWORDS"
+"""Follows either from STOP_WORDS_LEVEL on: a clause of only stop words asks for these words."""
 
 NORM: Final = b"BM25STD.NORM"
 TANH: Final = b"BM25STD.TANH"
@@ -44,7 +46,7 @@ class Request:
         self.dialect = 1
         self.language = ""
         """The stemmer for the query's words; empty for that of the index."""
-        self.is_verbatim = self.keeps_stop_words = self.has_scores = False
+        self.is_verbatim = self.keeps_stop_words = self.seeks_stop_words = self.has_scores = False
         self.scorer, self.tanh_factor = b"BM25STD", 4
 
         self.pipeline = Pipeline() if command[0] == AGGREGATE else None
@@ -98,6 +100,8 @@ class Request:
             self.is_verbatim = True
         elif option == b"NOSTOPWORDS":
             self.keeps_stop_words = True
+        elif option == SEEK_STOP_WORDS:
+            self.seeks_stop_words = True
         elif option == b"LANGUAGE":
             self.language = language_of(reader.word("LANGUAGE"))
         elif option == b"TIMEOUT":  # it asks for a partial result, and a complete one will do

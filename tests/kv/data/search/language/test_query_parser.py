@@ -2,6 +2,7 @@ from random import Random
 
 import pytest
 
+from rafter_core.features import STOP_WORDS_LEVEL
 from rafter_kv.data.search.language.query_parser import DEPTH_MAX, PATTERNS_MAX, TERMS_MAX
 from tests.kv.data.search.kit import Store, blob, indexed
 from tests.support.scale import scaled
@@ -188,3 +189,28 @@ def test_a_mutated_search_gets_a_reply_or_an_error(seed: int) -> None:
         assert isinstance(reply, list) or reply.startswith("-ERR "), command
         outcomes.add(type(reply))
     assert outcomes == {list, str}
+
+
+@pytest.mark.parametrize("dialect", ["DIALECT 1", "DIALECT 2"])
+@pytest.mark.parametrize("options", ["", "SORTABLE"])
+def test_a_field_clause_of_stop_words_finds_the_values_that_have_no_other_words(
+    dialect: str, options: str
+) -> None:
+    store = indexed(
+        f"x TEXT {options} k TAG",
+        *["HSET a x Will k 1", "HSET b x bob k 1", "HSET c x willing k 1", "HSET d x 'to be' k 1"],
+    )
+    for clause, found in {
+        "@x:will": "a", "(@x:(will))": "a", '@x:"will"': "a", "@x:$p": "a", "@x:it": "",
+        "@x:(will | be)": "ad", '@x:"to be"': "d", '@x:"be to"': "", "-@x:will": "bcd",
+        "@x:(-will)": "bcd", "@x:(the bob)": "b", "the": "abcd",
+    }.items():  # fmt: skip
+        assert sorted(store.keys(clause + " @k:{1}", f"{dialect} PARAMS 2 p will")) == [*found], (
+            clause
+        )
+
+
+def test_a_field_clause_of_stop_words_is_left_out_while_older_groups_may_answer() -> None:
+    store = indexed("x TEXT k TAG", "HSET a x bob k 1")
+    store.level = STOP_WORDS_LEVEL - 1
+    assert store.keys("@x:will @k:{1}") == ["a"]
