@@ -33,6 +33,15 @@ class Budget:
         if self._reply_bytes_left < 0:
             raise CommandError(REPLY_TOO_LONG)
 
+    @property
+    def spent(self) -> int:
+        """The steps so far."""
+        return self._limit - self._left
+
+    def allows(self, steps: int, matches: int) -> bool:
+        """Return whether neither `spend` nor `check_matches` would raise."""
+        return steps <= self._left and matches <= MATCHES_MAX
+
     def spend(self, steps: int) -> None:
         """Count steps. Raises CommandError once there are too many."""
         self._left -= steps

@@ -1,9 +1,14 @@
 """Evaluates paths. Readers of documents need only `select`, `parse_path` and `nodes`.
 
 Matches come in the order of RFC 9535; descendants follow their parent, in the order of the text.
+
+A path such as `$..*..*..x` reaches a value many times. What a segment has found below a value is
+then recalled, and charged the same steps. So results and errors are those of the plain walk, which
+old log entries rely on, and a path beyond the budget fails after about one pass for each segment.
 """
 
-from typing import Final
+from collections.abc import Iterable, Iterator
+from typing import Final, TypeAlias
 
 from rafter_core.slices import Incremental
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
@@ -30,6 +35,7 @@ from rafter_kv.data.json.path_syntax import (
     Not,
     Path,
     Query,
+    Segment,
     Selector,
     Slice,
 )
@@ -38,6 +44,13 @@ from rafter_kv.data.json.regex_syntax import compile_regex
 
 _STEP_COST: Final = 8
 _SEARCHES_MAX: Final = 8
+_KEPT_MAX: Final = 1 << 19
+"""The nodes, and also the walks, that one evaluation keeps for another visit."""
+_COPIED_PER_NODE: Final = 16
+"""So many references to nodes take the time and the memory of one node."""
+
+_Walk: TypeAlias = tuple[list[Node], int, int, int]
+"""A list, where in it the matches of a segment from one value begin and end, and their steps."""
 
 
 def select(path: Path, text: bytes) -> Incremental[list[Node]]:
@@ -48,22 +61,49 @@ def select(path: Path, text: bytes) -> Incremental[list[Node]]:
 class Evaluation:
     """Evaluates queries on one document, within one budget."""
 
-    __slots__ = ("_absolute", "_root", "_searches", "budget")
+    __slots__ = (
+        "_absolute", "_keeps_pages", "_kept_nodes", "_kept_walks", "_pages", "_root", "_searches",
+        "_unrepeatable", "_walks", "budget",
+    )  # fmt: skip
 
     def __init__(self, text: bytes) -> None:
         self._root = root_of(text)
         self._absolute: dict[Query, list[Node]] = {}
         self._searches: dict[bytes, Search] = {}
+        self._keeps_pages = False
+        self._kept_nodes = self._kept_walks = 0
+        # Both by the position of a value.
+        self._walks: dict[Segment, dict[int, _Walk]] = {}
+        self._pages: dict[int, list[list[Node]]] = {}
+        self._unrepeatable = 0
+        """Counts the work that takes other steps a second time."""
         self.budget = Budget(len(text))
 
     def matches(self, query: Query, current: Node | None = None) -> Incremental[list[Node]]:
         """Return what a query selects."""
         nodes = [current if current is not None and query.is_relative else self._root]
+        may_repeat = False
         for segment in query.segments:
             found: list[Node] = []
+            walks: dict[int, _Walk] | None = None
+            is_repeated = may_repeat or (segment.is_deep and current is not None)
+            if is_repeated and nodes[0].source is self._root.source:
+                walks = self._walks.setdefault(segment, {})
+            if segment.is_deep and not self._keeps_pages:
+                self._keeps_pages = is_repeated or sum([s.is_deep for s in query.segments]) > 1
+            # For each unfinished walk: the nodes that wait below it, its value, and three counts.
+            begun: list[tuple[int, int, int, int, int]] = []
             nodes.reverse()
             while nodes:
+                if walks is not None:
+                    self._end_walks(begun, len(nodes), found, walks)
                 node = nodes.pop()
+                if walks is not None and node.has_children:
+                    if cost := self._recall(walks.get(node.begin), len(nodes), found):
+                        yield cost
+                        continue
+                    spent = self.budget.spent
+                    begun.append((len(nodes), node.begin, len(found), spent, self._unrepeatable))
                 for selector in segment.selectors:
                     self.budget.spend(1)
                     if node.has_children:
@@ -72,16 +112,62 @@ class Evaluation:
                 if segment.is_deep:
                     yield from self._descend(node, nodes)
                 yield _STEP_COST * len(segment.selectors)
+            if walks is not None:
+                self._end_walks(begun, 0, found, walks)
+                self._kept_walks += len(found) // _COPIED_PER_NODE
+                found = found.copy()  # the walks refer to it
             if not found:
                 return found
             nodes = found
+            may_repeat = may_repeat or segment.is_deep or len(segment.selectors) > 1
         return nodes
+
+    def _end_walks(
+        self,
+        begun: list[tuple[int, int, int, int, int]],
+        waiting: int,
+        found: list[Node],
+        walks: dict[int, _Walk],
+    ) -> None:
+        """Keep the walks that are complete now that only so many nodes are `waiting`."""
+        while begun and begun[-1][0] >= waiting:
+            _, position, first, spent, unrepeatable = begun.pop()
+            if unrepeatable == self._unrepeatable and self._kept_walks < _KEPT_MAX:
+                self._kept_walks += 1
+                walks[position] = found, first, len(found), self.budget.spent - spent
+
+    def _recall(self, walk: _Walk | None, waiting: int, found: list[Node]) -> int:
+        """Repeat a walk at once and return the cost, or 0 if it might reach one of the limits."""
+        if walk is None:
+            return 0
+        earlier, first, end, steps = walk
+        if not self.budget.allows(steps, max(len(found) + end - first, waiting + steps)):
+            return 0
+        self.budget.spend(steps)
+        found += earlier[first:end]
+        return _STEP_COST + (end - first) // _COPIED_PER_NODE
+
+    def _children(self, node: Node) -> Iterable[list[Node]]:
+        """Do as `child_pages`. With several descents, a value is parsed only once."""
+        if not self._keeps_pages or node.source is not self._root.source or not node.has_children:
+            return child_pages(node)
+        return self._pages.get(node.begin) or self._keeping_children(node)
+
+    def _keeping_children(self, node: Node) -> Iterator[list[Node]]:
+        pages: list[list[Node]] = []
+        for page in child_pages(node):
+            self._kept_nodes += len(page)
+            if page and self._kept_nodes < _KEPT_MAX:
+                pages.append(page)
+            yield page
+        if self._kept_nodes < _KEPT_MAX:
+            self._pages[node.begin] = pages
 
     def _descend(self, node: Node, stack: list[Node]) -> Incremental[None]:
         """Push the children that have children, the first on top."""
         self.budget.spend(node.size // BYTES_PER_STEP)
         containers: list[Node] = []
-        for page in child_pages(node):
+        for page in self._children(node):
             self.budget.spend(len(page))
             containers += [child for child in page if child.has_children]
             check_matches(len(stack) + len(containers))
@@ -101,7 +187,7 @@ class Evaluation:
             if node.is_array and selector.step:
                 yield from self._slice(selector, node, found)
         else:
-            for page in child_pages(node):
+            for page in self._children(node):
                 self.budget.spend(len(page))
                 if isinstance(selector, Filter):
                     for each in page:
@@ -167,6 +253,7 @@ class Evaluation:
             del found[2:]
             if not query.is_relative:
                 self._absolute[query] = found
+                self._unrepeatable += 1
         return found
 
     def _compare(self, left: Node, operator: bytes, right: Node) -> Incremental[bool]:
@@ -191,6 +278,7 @@ class Evaluation:
 
     def _search(self, string: Node, pattern: Node) -> Incremental[bool]:
         self.budget.spend(pattern.size // BYTES_PER_STEP)
+        self._unrepeatable += 1  # a search keeps its program and its states
         text = yield from content_of(pattern)
         search = self._searches.get(text)
         if search is None:

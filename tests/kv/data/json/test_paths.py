@@ -2,11 +2,13 @@
 
 import json
 import random
+from contextlib import nullcontext
 
 import jsonpath_rfc9535
 import pytest
 
 from rafter_core.slices import finish
+from rafter_kv.data.json import budget, paths
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.results import CommandError
@@ -67,6 +69,21 @@ def test_an_expensive_path_is_refused(path: str) -> None:
         selected(path, b"[" * 100 + b'"%b"' % (b"x" * 2000) + b"]" * 100)
 
 
+@pytest.mark.parametrize("path", ["$..*..*..*..x", "$..[?@..[?@..[?@..x]]]"])
+def test_repeated_descents_are_refused_after_the_work_of_a_few(path: str) -> None:
+    def cost(path: str) -> int:
+        total = 0
+        with pytest.raises(CommandError) if path != "$..x" else nullcontext():
+            for each in Evaluation(text).matches(parse_path(path.encode()).query):
+                total += each
+        return total
+
+    text = b"1"
+    for _ in range(12):
+        text = b'{"a":%b,"b":%b}' % (text, text)
+    assert cost(path) < 8 * cost("$..x")
+
+
 def random_condition(draw: random.Random, depth: int) -> str:
     """Return a filter whose comparisons have a literal: RedisJSON finds no two absences equal."""
     kind = draw.randrange(6 if depth else 3)
@@ -113,6 +130,30 @@ def test_paths_select_what_a_library_for_rfc_9535_selects(seed: int) -> None:
             assert selected(path, text) == expected, path
             matched += bool(expected)
     assert matched > 100
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("seed", range(scaled(1, 50)))
+def test_recalling_values_changes_no_match_step_or_error(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def outcome(kept_max: int) -> object:
+        monkeypatch.setattr(paths, "_KEPT_MAX", kept_max)
+        evaluation = Evaluation(text)
+        evaluation.budget.spend(131_072 + 4 * len(text) - steps)
+        try:
+            nodes = finish(evaluation.matches(parse_path(path.encode()).query))
+        except CommandError as error:
+            return error.line
+        return [(node.head, node.end, node.depth) for node in nodes], evaluation.budget.spent
+
+    draw = random.Random(seed)
+    forms = ["..*", "..*", "[*,*]", "..[?@..a]", "..[?@=~'a+']", "..[?@==$..b[0]]"]
+    for _ in range(100):
+        text, steps = text_of([random_value(draw, 4, 4)] * 2), draw.choice([300, 1000, 5000])
+        path = "$" + "".join(draw.choices([*forms, random_segments(draw, 2)], k=3))
+        monkeypatch.setattr(budget, "MATCHES_MAX", draw.choice([20, 100, 10_000]))
+        assert outcome(0) == outcome(30) == outcome(10_000), path
 
 
 def test_members_and_elements_are_found_anywhere_in_a_long_text() -> None:
