@@ -1,8 +1,8 @@
 """Accounts for the work and the memory of a running script.
 
 A Lua allocation must never fail inside lupa: the error would jump over C code that has to finish.
-So the allocator allows BYTES_MAX more than the limit, Python checks the limit before it creates Lua
-values, and Lua does the same before it passes any.
+So the allocator has a reserve beyond the limit, Python checks the limit before it creates Lua
+values or makes a table double, and Lua does the same before it passes any.
 
 The limit is BYTES_MAX, and rises only for arguments and results of commands, while the node has
 memory for them. A script cannot raise it by computing: one operation on a huge string cannot yield.
@@ -170,7 +170,7 @@ class Meter:
             wanted_bytes = self.used_bytes() + needed_bytes + _HEADROOM_BYTES
             if wanted_bytes > self.bytes_max:
                 self.bytes_max = wanted_bytes
-                self._set_max_memory(wanted_bytes + BYTES_MAX)
+                self._limit_allocator()
         self.check_memory(size_bytes)
 
     def check_memory(self, size_bytes: int) -> None:
@@ -187,11 +187,22 @@ class Meter:
             raise ScriptStopped(error)
 
     def _finish_collection(self) -> None:
-        if self._paused_until_bytes:
-            self._collect(b"restart")
-            self._paused_until_bytes = 0
-        while not self._collect(b"step"):
-            self.tick()
+        self._set_max_memory(0)  # the script may have used up the reserve, and each call allocates
+        try:
+            if self._paused_until_bytes:
+                self._collect(b"restart")
+                self._paused_until_bytes = 0
+            while not self._collect(b"step"):
+                self.tick()
+        finally:
+            self._limit_allocator()
+
+    def _limit_allocator(self) -> None:
+        """Leave a reserve in which the table of all strings, or that of lupa's references, doubles.
+
+        Any new value may cause that, and it takes less than half of what their entries do.
+        """
+        self._set_max_memory(self.bytes_max + max(BYTES_MAX, self.bytes_max // 2))
 
     def _shortage(self, size_bytes: int) -> str:
         needed = self.used_bytes() + size_bytes

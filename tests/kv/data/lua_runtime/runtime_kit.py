@@ -55,6 +55,13 @@ class Calls(ScriptCalls):
             raise ScriptStopped(OUT_OF_TICKS)
 
 
+class Spacious(Calls):
+    """The calls of a node with memory to spare."""
+
+    def reserve_heap(self, _extra_bytes: int, /) -> bool:
+        return True
+
+
 def run(script: str, *arguments: bytes, calls: ScriptCalls | None = None) -> Result:
     """Run a script without keys."""
     return run_script(load_script(script.encode()), [], [*arguments], calls or Calls())

@@ -50,7 +50,8 @@ def test_a_command_takes_as_many_arguments_as_unpack_returns() -> None:
     script = "local t = {} for i = 1, ARGV[1] do t[i] = i end return redis.call('x', unpack(t))"
     assert run(script, b"7999", calls=calls) == 8000
     assert calls.commands == [[b"x", *(b"%d" % number for number in range(1, 8000))]]
-    assert "too many results to unpack" in str(run(script, b"8000"))
+    with pytest.raises(ScriptStopped, match="too many results to unpack"):
+        run(script, b"8000")
 
 
 def test_each_copy_of_an_argument_counts_as_memory() -> None:

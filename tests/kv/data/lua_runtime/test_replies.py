@@ -6,7 +6,7 @@ import pytest
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import MAP, SET, Result
-from tests.kv.data.lua_runtime.runtime_kit import run
+from tests.kv.data.lua_runtime.runtime_kit import Spacious, run
 
 
 @pytest.mark.parametrize(
@@ -23,10 +23,21 @@ def test_any_value_can_be_returned(value: str, result: Result) -> None:
     assert run(f"return {value}") == result
 
 
-def test_a_cyclic_table_gives_a_reply_that_can_be_sent() -> None:
-    result = run("local t = {} t[1] = t return t")
+def test_the_deepest_reply_can_be_sent() -> None:
+    result = run("local t = {} for i = 1, 100 do t = {t} end return t")
     assert msgpack.unpackb(msgpack.packb(result)) == result
-    assert encode(result, 2).endswith(b"-ERR reached lua stack limit\r\n")
+    assert encode(result, 2) == b"*1\r\n" * 100 + b"*0\r\n"
+
+
+def test_a_cyclic_table_stops_the_script() -> None:
+    with pytest.raises(ScriptStopped, match="reached lua stack limit"):
+        run("local t = {} t[1] = t return t")
+
+
+@pytest.mark.slow
+def test_a_reply_of_millions_of_short_values_needs_only_free_memory() -> None:
+    script = "local t = {} for i = 1, 2.2e6 do t[i] = 'value' end return t"
+    assert run(script, calls=Spacious()) == [b"value"] * 2_200_000
 
 
 def test_a_shared_table_counts_each_time_it_is_returned() -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.results import MAP, SET, Result
-from tests.kv.data.lua_runtime.runtime_kit import Calls, run
+from tests.kv.data.lua_runtime.runtime_kit import Calls, Spacious, run
 
 
 @pytest.mark.parametrize(
@@ -29,3 +29,9 @@ def test_a_result_that_does_not_fit_stops_the_script() -> None:
 def test_garbage_can_be_collected_in_the_middle_of_a_long_result() -> None:
     calls = Calls(lambda command: [bytes([n]) * (1 << 20) + command[0] for n in range(40)])
     assert run("local t for i = 1, 4 do t = redis.call(i) end return #t", calls=calls) == 40
+
+
+@pytest.mark.slow
+def test_a_table_may_double_by_more_than_the_reserve_of_the_allocator() -> None:
+    calls = Spacious(lambda _: [SET, *[b"%d" % number for number in range(2_100_000)]])
+    assert run("redis.setresp(3) return redis.call('x').set['2099999']", calls=calls) is True

@@ -54,6 +54,27 @@ def test_a_script_that_runs_out_of_lua_memory_changes_nothing(client: Client) ->
     assert client.run("DBSIZE") == 0
 
 
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        ("redis.call('del', unpack({}, 1, 8000))", "too many results to unpack"),
+        ("unpack({}, 0, 2^31 - 1)", "too many results to unpack"),
+        ("local t = {} for i = 1, 101 do t = {t} end return t", "more than 100 levels"),
+        ("loadstring((' '):rep(2^20 + 1))()", "a chunk has at most 1 MiB"),
+        ("local v = ('x'):rep(2^24) redis.call('xadd', 's', '*', v, v, v, v)", "entry exceeds"),
+    ],
+    ids=["unpack", "unpack of a huge range", "levels", "loadstring", "stream entry"],
+)
+def test_a_script_beyond_a_size_changes_nothing(client: Client, code: str, reason: str) -> None:
+    assert reason in client.run(script(WRITES + code))
+    assert client.run("DBSIZE") == 0
+
+
+def test_a_script_that_catches_the_error_of_unpack_goes_on(client: Client) -> None:
+    assert client.run(script(WRITES + "pcall(unpack, {}, 1, 8000) return 1")) == 1
+    assert client.run("DBSIZE") == 2
+
+
 def test_a_killed_script_changes_nothing(client: Client) -> None:
     environment, counts = client.front.coordinator.environment, list[int]()
     environment.now_seconds = count().__next__
