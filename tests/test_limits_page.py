@@ -108,7 +108,7 @@ SOURCE: dict[str, list[float]] = {
     "Write commands": [script_run.WRITTEN_BYTES_ASSURED, script_run.WRITTEN_BYTES_MAX],
     "Argument of a write": [CLIENT.value_bytes_max, CLIENT.query_buffer_bytes_max],
     "Scripts that commit": [evaluator.OVERLAY_BYTES_ASSURED, evaluator.GROWN_BYTES_ASSURED],
-    "Reply of a script": [replies.REPLY_BYTES_MAX, replies.ITEM_BYTES, replies.DEPTH_MAX],
+    "Reply of a script": [replies.REPLY_BYTES_MAX, session.ITEM_BYTES, replies.DEPTH_MAX],
     "Source of a script": [program.SOURCE_BYTES_MAX],
     "Values that `unpack`": [UNPACKED_MAX],
     "Code that": [functions._LOAD_TICKS_MAX * meter.TICK_INSTRUCTIONS],

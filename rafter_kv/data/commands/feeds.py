@@ -13,6 +13,7 @@ from rafter_kv.data.commands.declare import NONE, data_commands
 from rafter_kv.data.commands.overlaid_keys import from_below
 from rafter_kv.data.commands.stream_ids import parse_id
 from rafter_kv.data.commands.streams import xtrim
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.feed_definition import unpack_definition
 from rafter_kv.data.state.feed_set import FEEDS_MAX, Change, Feed
 from rafter_kv.data.state.keyspace import KeySpace
@@ -135,7 +136,7 @@ def trim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if feed is None or not feed.is_home:
         return 0
     if feed.definition.is_noevict and not feed.definition.maxbytes:
-        if not feed.definition.keeps_unread(keyspace.databases.level):
+        if not feed.definition.keeps_unread(entry_level(keyspace)):
             return 0  # the sender has yet to learn of NOEVICT
         stream = keyspace.look_at(feed.stream, now_ms)
         if not isinstance(stream, Stream) or parse_id(arguments[3]) > first_unread(stream):
