@@ -207,7 +207,8 @@ def test_a_clone_from_before_the_archive_began_has_to_take_it_over(tmp_path: Pat
         folder.mkdir()
     with running_cluster(tmp_path, groups=1) as cluster:
         node = cluster[1]
-        wait_for(lambda: node.metric("rafter_settings_version"), "the cluster has settings")
+        # Version 1 only marks the cluster as new.
+        wait_for(lambda: node.metric("rafter_settings_version") > 1, "the cluster has settings")
         node.terminate()
         shutil.copytree(node.data_directory, tmp_path / "clone")
         node.start()
