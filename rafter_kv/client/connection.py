@@ -34,7 +34,7 @@ _PARTING_SECONDS: Final = 0.05
 _LIBRARY_POSITION: Final = re.compile(r"^\[[A-Z0-9]+\] | \(_ssl\.c:\d+\)$")
 """The library prefix and source position that `ssl` adds to OpenSSL's messages."""
 
-_REFUSAL_CODES: Final = frozenset({"NOAUTH", "NOPERM", "WRONGPASS"})
+_REFUSAL_CODES: Final = frozenset({"DENIED", "NOAUTH", "NOPERM", "WRONGPASS"})
 """Answers to HELLO that every endpoint would give: trying the next one would hide the cause."""
 
 

@@ -192,7 +192,9 @@ def test_the_servers_own_timeout_is_unknown_for_writes_and_harmless_for_reads(
             client.get("k")
 
 
-@pytest.mark.parametrize("text", [b"NOAUTH HELLO must be called with AUTH", b"NOPERM no"])
+@pytest.mark.parametrize(
+    "text", [b"NOAUTH HELLO must be called with AUTH", b"NOPERM no", b"DENIED protected mode"]
+)
 def test_a_refused_greeting_is_reported_and_not_tried_elsewhere(
     server: RespServer, other: RespServer, text: bytes
 ) -> None:
