@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Mapping
-from typing import Any
 
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
@@ -18,7 +17,7 @@ from tests.linear.history import History, Outcome
 from tests.nemesis.clients import RETRY_SECONDS, Address, Client, Connection, LostError, Recorder
 from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.judge import READERS_FROM, read_all
-from tests.nemesis.workload import LEASES, OF_SEVERAL_GROUPS, Object, Step, Team, keys_of
+from tests.nemesis.workload import LEASES, OF_SEVERAL_GROUPS, Object, Team, keys_of
 from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, Plan, host_of
 
@@ -35,31 +34,6 @@ LEASES_ACQUIRED = "leases acquired"
 """Nobody releases a lease, so all but the first follow an expiration."""
 FEED_THINK_SECONDS = 0.15
 AUDITED = "feed entries checked"
-
-
-class _Recorder(Recorder):
-    """Leaves out the expirations that are not final: those seen while a disk is full.
-
-    Such a leader cannot log its time, so one with a slower clock may find the key again. This is
-    the exception in "Expiration" of docs/reference/consistency.md.
-    """
-
-    def __init__(self, world: World, nodes: Mapping[int, SimNode]) -> None:
-        super().__init__(lambda: int(world.now * NANOSECONDS))
-        self._nodes = nodes
-
-    def add(
-        self, client: int, connection: int, target: Object, step: Step, invoked: int, reply: Any
-    ) -> Outcome:
-        outcome = super().add(client, connection, target, step, invoked, reply)
-        is_free = outcome is Outcome.OK and not self.history.operations[-1].result
-        if is_free and step.kind in ("read_holder", "renew", "persist") and self._has_full_disk():
-            self.history.operations.pop()
-        return outcome
-
-    def _has_full_disk(self) -> bool:
-        shards = [shard for node in self._nodes.values() for shard in node.shards.values()]
-        return any(shard.services.engine.is_disk_full for shard in shards)
 
 
 class Transactors:
@@ -82,7 +56,7 @@ class Transactors:
         self._team = Team(int(plan.databases > 1), world.draw, sorts)
         if plan.has_observers:
             self._team = Team(0, world.draw, ["spread"], at_a_time=1)
-        self._recorder = _Recorder(world, nodes)
+        self._recorder = Recorder(lambda: int(world.now * NANOSECONDS))
         self._audit = FeedAudit(self._any_address, world.draw, FEED_THINK_SECONDS)
         self._tasks: list[asyncio.Task[None]] = []
 

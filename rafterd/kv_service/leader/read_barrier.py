@@ -4,21 +4,31 @@ A read runs at the time at which it was admitted. If one of its keys expired aft
 the last committed entry, a write in flight or a leader with a slower clock could still renew that
 key. The read then waits for an entry with a later timestamp, and runs just before that is applied.
 Writes that were admitted after the read have such timestamps, so they never overtake it.
+
+A leader whose disk is full cannot propose that entry. It refuses the commands that would report the
+expiration, and answers the others.
 """
 
 from collections.abc import Collection
 from typing import Any, Final
 
+from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.plain_reads import count_plain_words, try_reads
+from rafter_kv.data.machine.steps import keys_of
 from rafter_kv.data.script_requests import has_scripts
-from rafter_kv.data.state.databases import Databases
-from rafterd.kv_service.leader.lock_admission import keys_of_request, may_touch
+from rafter_kv.data.state.databases import Databases, split_database
+from rafter_kv.results import Arguments
+from rafterd.kv_service.leader.lock_admission import keys_of_request, may_touch, refuse
 from rafterd.multiraft.routing.group_service import Origin
 from rafterd.multiraft.routing.requests import Request
 
 WAITING_MAX: Final = 4096
 """Batches that may wait. Only retries reach this limit, while the log makes no progress."""
+NOT_FINAL: Final = (
+    "-MISCONF A key that this command reads has expired, and the leader of its group cannot record "
+    "that because its disk is full; free some space"
+)
 _LOOKUPS_MAX: Final = 4096
 _TRIED_WORDS_MAX: Final = 8192
 
@@ -83,7 +93,7 @@ class ReadBarrier:
         """Return the reads that may run now, and keep the others.
 
         `last_writes` are the pending writes if no further entry can be proposed. Reads then wait
-        only for these, so that they remain available.
+        only for these, and what they cannot make final is refused.
         """
         first_ms = self._machine.next_deadline_ms
         if first_ms is None and not self.waiting:
@@ -92,7 +102,13 @@ class ReadBarrier:
         delayed: set[Origin] = {request.origin for request in self.waiting}
         for request in requests:
             is_due = first_ms is not None and first_ms <= request.admitted_ms
-            if request.origin in delayed or (is_due and self._must_wait(request, last_writes)):
+            must_wait = is_due and self._meets_expiration(request)
+            if must_wait and last_writes is not None:
+                keys = _keys_read(request)
+                must_wait = any(may_touch(write, keys) for write in last_writes)
+                if not (must_wait or request.origin in delayed):
+                    self._refuse_expired(request)
+            if must_wait or request.origin in delayed:
                 delayed.add(request.origin)
                 self.waiting.append(request)
             else:
@@ -107,13 +123,32 @@ class ReadBarrier:
     def _final_ms(self) -> int:
         return max(self.committed_ms, self._machine.timestamp_ms)
 
-    def _must_wait(self, request: Request, last_writes: list[Request] | None) -> bool:
+    def _meets_expiration(self, request: Request) -> bool:
         final_ms = self._final_ms()
         if request.admitted_ms <= final_ms:
             return False
-        keys = keys_of_request(request)
-        if keys is not None and has_scripts(request.batch.commands):
-            keys = None  # it may read undeclared keys
-        if last_writes is not None and not any(may_touch(write, keys) for write in last_writes):
+        databases = self._machine.databases
+        return may_expire(databases, _keys_read(request), final_ms, request.admitted_ms)
+
+    def _refuse_expired(self, request: Request) -> None:
+        """Refuse a transaction as a whole; of other batches, which clients share, only commands."""
+        if request.step is not None:
+            refuse(request, NOT_FINAL)
+            return
+        commands = [
+            (REFUSED, NOT_FINAL.encode()) if self._would_report(each, request.admitted_ms) else each
+            for each in request.batch.commands
+        ]
+        request.replace(request.batch.with_commands(commands))
+
+    def _would_report(self, command: Arguments, now_ms: int) -> bool:
+        if split_database(command)[1][0] == b"DBSIZE":  # it counts keys until they are removed
             return False
-        return may_expire(self._machine.databases, keys, final_ms, request.admitted_ms)
+        keys = None if has_scripts([command]) else keys_of([command])
+        return may_expire(self._machine.databases, keys, self._final_ms(), now_ms)
+
+
+def _keys_read(request: Request) -> dict[bytes, None] | None:
+    """Return the keys of a request, or None for all: a script may read undeclared ones."""
+    keys = keys_of_request(request)
+    return None if keys is not None and has_scripts(request.batch.commands) else keys

@@ -10,7 +10,7 @@ from rafter_kv.data.machine.steps import HELD
 from rafter_kv.data.script_requests import CALL, CLOSE
 from rafter_kv.results import OK
 from rafterd.counters import Counter
-from rafterd.kv_service.leader.read_barrier import WAITING_MAX
+from rafterd.kv_service.leader.read_barrier import NOT_FINAL, WAITING_MAX
 from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.script_bench import NOW_MS, Command, ScriptBench, script
 from tests.daemon.service_bench import DONE, B
@@ -110,11 +110,19 @@ def test_later_requests_of_a_router_do_not_overtake_a_delayed_read(bench: Script
     assert [*bench.settle().items()] == expected
 
 
-def test_keys_expire_for_reads_while_the_disk_is_full(bench: ScriptBench) -> None:
+@each_read
+def test_a_full_disk_fails_only_the_reads_that_would_report_an_expiration(
+    bench: ScriptBench, read: Command, present: Any, absent: Any
+) -> None:
     bench.scheduler.has_space = False
     bench.wait(0.2)
-    confirm(bench, "GET k")
-    assert bench.taken() == [("read", DONE, [None])]
+    bench.send("read", "GET other", read, "DBSIZE", origin=B, sequence=0)
+    bench.turn()
+    bench.echo()
+    assert bench.taken() == [("read", DONE, [None, NOT_FINAL, 2])]
+    bench.scheduler.has_space = True
+    confirm(bench, read)
+    assert bench.settle() == {"read": absent}
 
 
 def test_a_deposed_leader_refuses_delayed_reads(bench: ScriptBench) -> None:
