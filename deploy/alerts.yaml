@@ -66,6 +66,14 @@ groups:
         annotations:
           summary: A disk is full
           runbook: docs/guides/monitoring.md#rafterdiskfull
+      - alert: RafterClockWrong
+        expr: rafter_clock_error_seconds > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clock of a node differs from those of the others
+          runbook: docs/guides/monitoring.md#rafterclockwrong
       - alert: RafterMemoryHigh
         # Only leaders evict, so evictions count for all nodes of the same cluster.
         expr: >-

@@ -45,6 +45,18 @@ class Counter(engine.Counter):
     IS_SATURATED = counter(
         "1 while the event loop hardly rests, or commands queue for a leader.", "shard_saturated"
     )
+    CLOCK_ERROR_MS = counter(
+        "How far the system clock is from those of the other nodes; 0 below two seconds.",
+        "clock_error_seconds",
+        divisor=1e3,
+        join=max,
+    )
+    GROUP_TIME_OFFSET_MS = counter(
+        "How far the time of a group still is from the wall-clock time, after the clocks were set.",
+        "group_time_offset_seconds",
+        divisor=1e3,
+        join=max,
+    )
 
     # Clients
     CLIENTS = counter("Client connections open.", info="Clients.connected_clients")

@@ -5,7 +5,7 @@ and the same bytes (`blob`) go to the leader, the log and the followers. Its rea
 log: the leader evaluates them between the writes when it applies the entry.
 
 The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
-…]]`. Optional fields follow, which feature levels 2 to 4 have added: see `Payload`.
+…]]`. Optional fields follow, which feature levels 2 to 8 have added: see `Payload`.
 
 A blob of megabytes is split into chunks, each in an entry `[timestamp_ms, [nil, nil, offset,
 chunk]]`. The entry after them has its batch alone, with nil for the blob. Any other entry discards
@@ -23,6 +23,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chunks_of, pack_array
 from rafter_core.long_unpacking import unpacking
 from rafter_core.newer_data import level_too_high, mark_newer
+from rafter_core.sessions.served_machine import NO_OFFSET, ClockOffset
 from rafter_core.sessions.session import BatchStatus
 from rafter_core.slices import Incremental, as_list
 
@@ -31,7 +32,7 @@ COMMANDS_MAX: Final = 1 << 20
 """Commands in one batch."""
 COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 17
 _NO_EXPIRY_MS: Final = 1 << 61
-_TRAILER_TYPES: Final = [int, list, int, int, list, int]
+_TRAILER_TYPES: Final = [int, list, int, int, list, int, int, int]
 _unpackb: Final[Any] = msgpack.unpackb
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
@@ -72,8 +73,8 @@ class Payload:
     """An entry's content, from the checked fields of its payload."""
 
     __slots__ = (
-        "expiry_ms", "items", "level", "paused", "removals", "resumed", "string_bytes_max",
-        "timestamp_ms",
+        "clock_offset", "expiry_ms", "items", "level", "paused", "removals", "resumed",
+        "string_bytes_max", "timestamp_ms",
     )  # fmt: skip
 
     def __init__(self, fields: list[Any]) -> None:
@@ -93,6 +94,8 @@ class Payload:
         """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
         self.string_bytes_max: int = fields[7] if count > 7 else 0
         """The length to which its commands may extend a string; 0 for the default of its level."""
+        self.clock_offset: ClockOffset = ClockOffset(*fields[8:]) if count > 8 else NO_OFFSET
+        """Two fields, from level 8 on. They are left out while both are 0."""
 
 
 @final

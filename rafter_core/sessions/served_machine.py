@@ -1,8 +1,20 @@
 """The interface of a state machine that routers send batches to."""
 
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
+
+
+class ClockOffset(NamedTuple):
+    """How the timestamp of an entry relates to the wall-clock time, as its leader saw that."""
+
+    ahead_ms: int = 0
+    """How far the group's time is ahead of the wall-clock time."""
+    jump_ms: int = 0
+    """How far the clocks have jumped forward, if that is so recent that `ahead_ms` ignores it."""
+
+
+NO_OFFSET: Final = ClockOffset()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -13,6 +25,11 @@ class ServedMachine:
     def timestamp_ms(self) -> int:
         """The log's time: the latest timestamp of an applied entry. It never goes back."""
         raise NotImplementedError
+
+    @property
+    def clock_offset(self) -> ClockOffset:
+        """The offset in the last applied entry, if the machine's entries have one."""
+        return NO_OFFSET
 
     @property
     def session_count(self) -> int:

@@ -36,7 +36,7 @@ from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config
 
 SAMPLES: list[tuple[AdminMessage, str]] = [
-    (Time(unix_ms=1700000000000), "92a474696d65cf0000018bcfe56800"),
+    (Time(unix_ms=1700000000000, group_ms=7), "93a474696d65cf0000018bcfe5680007"),
     (
         RunMark(
             node=2, incarnation=9223372036854775813, number=3, token=18446744073709551615, steps=7
@@ -164,6 +164,10 @@ def test_extra_fields_are_treated_as_in_released_versions(
 def test_the_status_report_of_a_release_that_holds_no_upgrades_is_accepted() -> None:
     item = ["status-of", 5, "0.6.0", [], [], 6, 1, 1800000000]
     assert [report.item() for report in handled(StatusReport, item)] == [[*item, 0]]
+
+
+def test_the_time_of_a_release_that_reports_no_group_time_is_accepted() -> None:
+    assert handled(Time, ["time", 1700000000000]) == [Time(1700000000000, 0)]
 
 
 def test_the_status_report_of_the_first_release_is_accepted() -> None:

@@ -5,7 +5,8 @@
 - Processes end at any instant, shards alone or all of a node; they stand still for any time.
 - A host loses power: bytes that no sync has covered are lost, wholly or partly, in any order, in
   pieces of 512 bytes; names are, until their directory is synced. What was synced stays.
-- The monotonic clocks of two hosts differ by a fifth at most; wall clocks jump by hours.
+- The monotonic clocks of two hosts differ by a fifth at most; wall clocks jump by hours, alone
+  or all together, and one may be a day off while another node is down.
 - Disks are slow, hung or full, or fail to sync; after that nobody knows what they hold of it.
 - On one node at most, bits rot and reads go astray, anywhere but in the newest segment of a log:
   damage of its very last record cannot be told from a write that was torn
@@ -48,6 +49,7 @@ _PROMISES = (
 )
 """What others count on once they have heard it."""
 WALL_SECONDS_MAX = 7200.0
+DAY_SECONDS = 86400.0
 
 
 class Faults:
@@ -347,6 +349,28 @@ class Faults:
         self._walls[node.node] = ahead
         return _nothing
 
+    def clock_step(self) -> End | None:
+        """Set all clocks for good, as NTP does within some seconds of a boot."""
+        seconds = self._world.draw.uniform(-WALL_SECONDS_MAX, WALL_SECONDS_MAX)
+        for _, node in sorted(self._nodes.items()):
+            self._world.after(self._world.draw.uniform(0.0, 2.0), node.clock.jump, seconds)
+        return _nothing
+
+    def wrong_survivor(self) -> End | None:
+        """Crash a node, so that no majority outvotes a wrong clock among the others."""
+        start = self.node_crash()
+        if start is None:
+            return None
+        clock = self._nodes[self._world.draw.choice(sorted(self._nodes))].clock
+        seconds = self._world.draw.choice((-DAY_SECONDS, DAY_SECONDS))
+        clock.jump(seconds)
+
+        def end() -> None:
+            clock.jump(-seconds)
+            start()
+
+        return end
+
     # ---- disks --------------------------------------------------------------------------------
 
     def slow_disk(self) -> End | None:
@@ -494,6 +518,8 @@ KINDS: dict[str, Callable[[Faults], End | None]] = {
     "pause": Faults.pause,
     "clock drift": Faults.clock_drift,
     "clock jump": Faults.clock_jump,
+    "clock step": Faults.clock_step,
+    "wrong survivor": Faults.wrong_survivor,
     "slow disk": Faults.slow_disk,
     "sync failure": Faults.sync_failure,
     "disk full": Faults.disk_full,

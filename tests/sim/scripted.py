@@ -7,6 +7,8 @@ import contextlib
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 
+import pytest
+
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.nemesis.clients import Connection, LostError
@@ -46,6 +48,12 @@ def scripted(
         yield cluster
         cluster.check_garbage()
         world.raise_violation()
+
+
+def hold_at(monkeypatch: pytest.MonkeyPatch, level: int) -> None:
+    """Have new clusters with `cluster.hold_upgrade` stay at a level, whichever is the newest."""
+    monkeypatch.setattr("rafterd.shard.startup.FEATURE_LEVEL", level + 1)
+    monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", level)
 
 
 def send(

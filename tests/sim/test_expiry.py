@@ -94,6 +94,15 @@ def test_keys_live_as_long_as_they_were_given_while_all_clocks_leap(seed: int) -
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+def test_ttls_hold_while_all_clocks_are_stepped_and_leaders_change(seed: int) -> None:
+    world = World(seed)
+    with determined_by(world):
+        cluster = make_cluster(world, 3, ("clock step", *TURMOIL))
+        cluster.faults.clock_step()
+        assert wrong_lives(cluster) == []
+
+
+@pytest.mark.parametrize("seed", SEEDS)
 def test_ttls_hold_when_a_node_starts_with_a_wrong_clock(seed: int) -> None:
     world = World(seed)
 

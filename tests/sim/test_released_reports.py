@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.data.script_requests import CALL, EXECUTE
 from rafter_transport.registry import Registry
 from rafterd.multiraft.routing.reply_sender import ReplySender
-from tests.sim.scripted import ask, scripted
+from tests.sim.scripted import ask, hold_at, scripted
 
 SCRIPT = "EVAL redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2]) 2 a b"
 
@@ -26,7 +26,7 @@ def test_only_a_node_that_supports_level_7_gets_detailed_reports(
                 executions.update((len(header), len(row)) for row in report[2])
         write(sender, request, reply)
 
-    monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", 6)
+    hold_at(monkeypatch, 6)
     monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _, at: at == "scripts.relocate")
     monkeypatch.setattr(Registry, "feature_level_of", lambda _registry, _node: supported)
     with scripted(groups=2, settings={"cluster.hold_upgrade": True}) as cluster:

@@ -10,7 +10,10 @@ from rafter_kv.results import Arguments
 _WITH_VALUE: Final = (b"EX", b"PX", b"EXAT", b"PXAT", *VALUE_CONDITIONS)
 
 AHEAD: Final = b"RAFTER.AHEAD"
-"""An option that the leader adds to RESTORE: milliseconds to add to the deadlines of fields."""
+"""An option that the leader adds: how far the group's time is ahead of the wall-clock time.
+
+RESTORE adds it to the deadlines of fields, and XADD takes it from the time in a new ID.
+"""
 
 _READ_TYPES: Final = range(22, 26)
 _WRITTEN_TYPE: Final = b"\x18"

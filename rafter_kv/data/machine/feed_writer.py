@@ -33,12 +33,16 @@ def can_append(databases: Databases, feed: Feed, now_ms: int) -> bool:
 
 
 class FeedWriter:
-    """Serves one entry. See `Payload` for `paused` and `resumed`; `publish` also gets events."""
+    """Serves one entry, whose time is `now_ms` for the group and `wall_ms` for clients.
+
+    See `Payload` for `paused` and `resumed`; `publish` also gets events.
+    """
 
     def __init__(
         self,
         databases: Databases,
         now_ms: int,
+        wall_ms: int,
         paused: Sequence[bytes],
         resumed: Sequence[bytes],
         publish: Callable[[int, bytes, bytes], None] | None,
@@ -46,6 +50,7 @@ class FeedWriter:
         self._databases = databases
         self._feeds = databases.feeds
         self._now_ms = now_ms
+        self._wall_ms = wall_ms
         self._paused = paused
         self._resumed = resumed
         self._publish = publish
@@ -110,7 +115,7 @@ class FeedWriter:
             if stream is None:
                 found = keyspace.look_at(key, now_ms)
                 last_id = found.last_id if isinstance(found, Stream) else 0
-                feed.last_id = max(feed.last_id, last_id, (now_ms << SEQUENCE_BITS) - 1)
+                feed.last_id = max(feed.last_id, last_id, (self._wall_ms << SEQUENCE_BITS) - 1)
                 if is_observed:
                     options = b"MAXLEN", b"%d" % maxlen, id_text(feed.last_id + 1)
                     keyspace.note_command([b"XADD", key, *options, *fields], now_ms)

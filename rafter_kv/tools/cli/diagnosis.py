@@ -118,6 +118,7 @@ def _problems(status: ClusterStatus) -> Iterator[Problem]:
     yield from _port_problems(status)
     yield from _zone_problems(status)
     yield from _node_problems(status)
+    yield from _clock_problems(status)
     yield from _replica_problems(status)
     yield from _group_problems(status)
     yield from _index_problems(status)
@@ -158,6 +159,19 @@ def _node_problems(status: ClusterStatus) -> Iterator[Problem]:
     for field, (text, advice) in _ALARMS.items():
         for node in sorted({number_of(row.get("node")) for row in status.shards if row.get(field)}):
             yield Problem(f"node {node} {text}", advice)
+
+
+def _clock_problems(status: ClusterStatus) -> Iterator[Problem]:
+    errors_ms = {
+        number_of(row.get("node")): error_ms
+        for row in status.shards
+        if (error_ms := number_of(row.get("clock_error_ms")))
+    }
+    for node, error_ms in sorted(errors_ms.items()):
+        yield Problem(
+            f"the clock of node {node} is wrong by {round(error_ms / 1000):,} s",
+            "Compare the system clocks of the nodes, and run NTP on all of them.",
+        )
 
 
 def _replica_problems(status: ClusterStatus) -> Iterator[Problem]:

@@ -47,8 +47,9 @@ def health(
 ) -> None:
     """Check the health of the cluster.
 
-    Exits with code 1 if a node is down, sick or has an alarm, a peer port cannot be reached, a
-    group lacks a leader or replica, an archive is late, or the last recorded restore drill failed.
+    Exits with code 1 if a node is down or sick, has an alarm or a wrong clock, a peer port cannot
+    be reached, a group lacks a leader or replica, an archive is late, or the last recorded restore
+    drill failed.
     """
     with settings.client() as client:
         status = fetch_status(client)

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from rafter_core.features import ENTRY_RULES_LEVEL
+from rafter_core.features import CLOCK_OFFSET_LEVEL, ENTRY_RULES_LEVEL
 from rafter_core.sessions.batch import with_trailer
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import Unit, keys_of
@@ -13,6 +13,7 @@ from rafterd.kv_service.leader.expiry_pace import ExpiryPace
 from rafterd.kv_service.leader.feed_pauses import FeedPauses
 from rafterd.kv_service.leader.lock_admission import LockedKeys, refuse
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.routing.group_time import GroupTime
 from rafterd.multiraft.routing.requests import Request
 
 
@@ -44,7 +45,10 @@ class EntryKeys:
 class EntryRules:
     """The state from which the leader of one group shapes its entries."""
 
-    def __init__(self, replica: Replica, machine: KeyValueMachine, locks: LockedKeys) -> None:
+    def __init__(
+        self, replica: Replica, machine: KeyValueMachine, locks: LockedKeys, time: GroupTime
+    ) -> None:
+        self._time = time
         self._replica = replica
         self._machine = machine
         self.expiry_pace = ExpiryPace(machine)
@@ -84,8 +88,13 @@ class EntryRules:
         if level >= ENTRY_RULES_LEVEL:
             removals = self.expiry_pace.removals(len(payload))
             trailer: list[object] = [expiry_ms, paused, level, removals]
-            if self._machine.value_bytes_max > STRING_BYTES_DEFAULT:
-                trailer += (resumed, self._machine.value_bytes_max)
+            time, bytes_max = self._time, self._machine.value_bytes_max
+            if bytes_max <= STRING_BYTES_DEFAULT:
+                bytes_max = 0
+            if (time.ahead_ms or time.jump_ms) and level >= CLOCK_OFFSET_LEVEL:
+                trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms)
+            elif bytes_max:
+                trailer += (resumed, bytes_max)
             elif resumed:
                 trailer.append(resumed)
             payload = with_trailer(payload, trailer, pack_item)

@@ -1,9 +1,14 @@
-"""The clocks of a node: a monotonic clock, and the wall-clock time, which may leap or be wrong.
+"""The clocks of a node: a monotonic clock, and the wall-clock time, which may jump or be wrong.
 
-Time is measured with the monotonic clock. The wall-clock time is kept as the difference between the
-two, the *epoch*. Nodes exchange their wall-clock time (`time_exchange.py`), and a clock that
-differs from those of most nodes does not count. A clock that jumps does not count for a minute
-either: an operator may be setting it, and it may be right again in a moment.
+Time is measured with the monotonic clock. Any other time is kept as its *epoch*: what it showed
+when the monotonic clock showed 0. An epoch is constant until someone sets that clock.
+
+Nodes exchange their wall-clock times (`time_exchange.py`), and the median counts, so one wrong
+clock among three does no harm. An even number of clocks has two medians. Then the one that is
+nearer to the time in the logs counts.
+
+A clock that jumps counts with its old time for a minute: an operator may be setting it, and it may
+be right again in a moment.
 """
 
 from collections.abc import Callable
@@ -13,7 +18,25 @@ MILLISECONDS_PER_SECOND: Final = 1000
 LEAP_MILLISECONDS_MIN: Final = 1000
 """Smaller differences and corrections of the wall-clock time are ignored."""
 BELIEVED_MILLISECONDS: Final = 60_000
-"""How long after a clock jump the new wall-clock time is trusted."""
+"""How long a jump is ignored, and how long the last word of a silent node counts."""
+
+
+class _WallClock:
+    """The wall clock of one node: the epoch that it shows, and the epoch that is believed."""
+
+    __slots__ = ("_jumped_ms", "believed_ms", "read_ms", "shown_ms")
+
+    def __init__(self, epoch_ms: int, elapsed_ms: int) -> None:
+        self.shown_ms = self.believed_ms = epoch_ms
+        self.read_ms = self._jumped_ms = elapsed_ms
+
+    def read(self, epoch_ms: int, elapsed_ms: int) -> None:
+        if abs(epoch_ms - self.shown_ms) > LEAP_MILLISECONDS_MIN:
+            self._jumped_ms = elapsed_ms
+        self.shown_ms, self.read_ms = epoch_ms, elapsed_ms
+        has_lasted = elapsed_ms >= self._jumped_ms + BELIEVED_MILLISECONDS
+        if has_lasted or abs(epoch_ms - self.believed_ms) <= LEAP_MILLISECONDS_MIN:
+            self.believed_ms = epoch_ms
 
 
 class Clock:
@@ -21,11 +44,14 @@ class Clock:
 
     __slots__ = (
         "_elapsed_seconds",
-        "_leapt_ms",
+        "_group_times",
         "_others",
-        "_seen_epoch_ms",
+        "_own",
+        "_polled_epoch_ms",
         "_wall_seconds",
         "epoch_ms",
+        "log_epoch_ms",
+        "shown_epoch_ms",
     )
 
     def __init__(
@@ -34,12 +60,17 @@ class Clock:
         """`elapsed_seconds` never leaps, and also runs while the process or machine is paused."""
         self._wall_seconds = wall_seconds
         self._elapsed_seconds = elapsed_seconds
-        # By node: its epoch, and when it was received.
-        self._others: dict[int, tuple[int, int]] = {}
-        self.epoch_ms = self._find_epoch_ms()
-        """The wall-clock time when `elapsed_ms` was 0."""
-        self._seen_epoch_ms = self.epoch_ms
-        self._leapt_ms = 0
+        elapsed_ms = self.elapsed_ms()
+        self.epoch_ms = self._polled_epoch_ms = self.wall_ms() - elapsed_ms
+        """The epoch of the wall-clock time that counts."""
+        self.shown_epoch_ms = self.epoch_ms
+        """The same, if jumps counted at once."""
+        self.log_epoch_ms = -elapsed_ms
+        """The epoch of the wall-clock time according to the logs. The owner keeps it current."""
+        self._own = _WallClock(self.epoch_ms, elapsed_ms)
+        self._others: dict[int, _WallClock] = {}
+        # By node and shard: the epoch of its groups' time, and when it was reported.
+        self._group_times: dict[tuple[int, int], tuple[int, int]] = {}
 
     def elapsed_ms(self) -> int:
         """Return the monotonic time."""
@@ -49,53 +80,57 @@ class Clock:
         """Return the wall-clock time by this node's own clock, right or wrong."""
         return int(self._wall_seconds() * MILLISECONDS_PER_SECOND)
 
-    def hear(self, node: int, wall_ms: int) -> bool:
-        """Record the wall-clock time of another node; return whether that node was silent before.
+    @property
+    def error_ms(self) -> int:
+        """How far this node's own clock is ahead of the time that the nodes agree on."""
+        return self._own.shown_ms - self.shown_epoch_ms
 
-        Such a time counts at once: a node that has just started may lead soon.
+    def hear(self, node: int, wall_ms: int) -> None:
+        """Record the wall-clock time of another node.
+
+        The first time of a node counts at once: one that has just started may lead soon.
         """
         elapsed_ms = self.elapsed_ms()
-        is_new = node not in self._others or self._is_silent(node, elapsed_ms)
-        self._others[node] = wall_ms - elapsed_ms, elapsed_ms
-        if is_new:
-            self.epoch_ms = self._seen_epoch_ms = self._find_epoch_ms()
-        return is_new
+        known = self._others.get(node)
+        if known is None:
+            self._others[node] = _WallClock(wall_ms - elapsed_ms, elapsed_ms)
+            self.vote()
+        else:
+            known.read(wall_ms - elapsed_ms, elapsed_ms)
 
     def poll(self) -> bool:
-        """Compare the two clocks. Return whether `epoch_ms` has leapt."""
-        epoch_ms = self._find_epoch_ms()
-        if abs(epoch_ms - self._seen_epoch_ms) > LEAP_MILLISECONDS_MIN:
-            self._seen_epoch_ms = epoch_ms
-            self._leapt_ms = self.elapsed_ms()
-        is_leap = abs(epoch_ms - self.epoch_ms) > LEAP_MILLISECONDS_MIN
-        if is_leap and self.elapsed_ms() < self._leapt_ms + BELIEVED_MILLISECONDS:
-            return False
-        self.epoch_ms = epoch_ms
-        return is_leap
-
-    def epoch_after(self, time_ms: int) -> int:
-        """Return the epoch of a clock that shows at least `time_ms`, a time that has passed."""
-        least_ms = time_ms - self.elapsed_ms() - LEAP_MILLISECONDS_MIN
-        if self.epoch_ms >= least_ms:
-            return self.epoch_ms
-        return min((ms for ms in self._all_ms() if ms >= least_ms), default=self.epoch_ms)
-
-    def _is_silent(self, node: int, elapsed_ms: int) -> bool:
-        return self._others[node][1] + BELIEVED_MILLISECONDS < elapsed_ms
-
-    def _all_ms(self) -> list[int]:
-        """Return the epochs of this node, first, and of the nodes that are not silent."""
+        """Read the wall clock. Return whether `epoch_ms` has leapt since the last call."""
         elapsed_ms = self.elapsed_ms()
-        all_ms = [self.wall_ms() - elapsed_ms]
-        for node, (epoch_ms, _) in self._others.items():
-            if not self._is_silent(node, elapsed_ms):
-                all_ms.append(epoch_ms)
-        return all_ms
+        self._own.read(self.wall_ms() - elapsed_ms, elapsed_ms)
+        for node, other in [*self._others.items()]:
+            if other.read_ms + BELIEVED_MILLISECONDS < elapsed_ms:
+                del self._others[node]
+        self.vote()
+        before_ms, self._polled_epoch_ms = self._polled_epoch_ms, self.epoch_ms
+        return abs(self.epoch_ms - before_ms) > LEAP_MILLISECONDS_MIN
 
-    def _find_epoch_ms(self) -> int:
-        """Return this node's epoch if it is near the median of all nodes, else the median."""
-        all_ms = self._all_ms()
-        own_ms = all_ms[0]
-        all_ms.sort()
-        middle_ms = all_ms[(len(all_ms) - 1) // 2]
+    def vote(self) -> None:
+        """Determine `epoch_ms` and `shown_epoch_ms` from the last readings of all clocks."""
+        clocks = [self._own, *self._others.values()]
+        self.epoch_ms = self._median([each.believed_ms for each in clocks])
+        self.shown_epoch_ms = self._median([each.shown_ms for each in clocks])
+
+    def _median(self, epochs_ms: list[int]) -> int:
+        """Return the median, or the first epoch, which is this node's, if that is near it."""
+        own_ms, ordered = epochs_ms[0], sorted(epochs_ms)
+        low_ms, high_ms = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
+        middle_ms = low_ms if self.log_epoch_ms - low_ms <= high_ms - self.log_epoch_ms else high_ms
         return own_ms if abs(own_ms - middle_ms) <= LEAP_MILLISECONDS_MIN else middle_ms
+
+    def hear_group_time(self, node: int, shard: int, time_ms: int) -> None:
+        """Record the earliest time among the groups of a shard; 0 if its wall clock shows that."""
+        if time_ms:
+            elapsed_ms = self.elapsed_ms()
+            self._group_times[node, shard] = time_ms - elapsed_ms, elapsed_ms
+        else:
+            self._group_times.pop((node, shard), None)
+
+    def group_epochs_ms(self) -> list[int]:
+        """Return the epochs that shards have reported to `hear_group_time` in the last minute."""
+        since_ms = self.elapsed_ms() - BELIEVED_MILLISECONDS
+        return [epoch_ms for epoch_ms, at_ms in self._group_times.values() if at_ms >= since_ms]

@@ -66,8 +66,8 @@ _SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed", "lag_seco
 _FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
 _SPACE_AT = 14
 """Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
-_SATURATION_FIELDS = ("busy_percent", "queue_ms", "saturated")
-_SATURATION_AT = _SPACE_AT + len(Space._fields)
+_LAST_FIELDS = ("busy_percent", "queue_ms", "saturated", "clock_error_ms")
+_LAST_AT = _SPACE_AT + len(Space._fields)
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
@@ -135,6 +135,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.BUSY_PERCENT),
             shared.get(shard, Counter.QUEUE_MS),
             shared.get(shard, Counter.IS_SATURATED),
+            shared.get(shard, Counter.CLOCK_ERROR_MS),
         ]
         for shard in range(shared.shards)
     ]
@@ -243,7 +244,7 @@ def status_reply(
         )
         for row in report[1] if report is not None else ():
             fields = dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False))
-            fields.update(zip(_SATURATION_FIELDS, row[_SATURATION_AT:], strict=False))
+            fields.update(zip(_LAST_FIELDS, row[_LAST_AT:], strict=False))
             closed.add(fields.pop("closed_port", 0))
             shards.append(_shard_row(node, fields))
     voters = shared.system_voters
@@ -455,7 +456,7 @@ def _shard_row(node: int, fields: dict[str, int]) -> dict[bytes, Any]:
         b"memory_bytes": fields["memory_bytes"],
         **{
             name.encode(): fields[name]
-            for name in _NEWER_SHARD_FIELDS + _SATURATION_FIELDS
+            for name in _NEWER_SHARD_FIELDS + _LAST_FIELDS
             if name in fields
         },
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from rafter_core.sessions.served_machine import ServedMachine
 from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
 from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Result
@@ -19,7 +20,7 @@ class Service:
 
     is_settled = has_transactions = True
     has_leases = False
-    time = GroupTime(Clock(lambda: 7.0, lambda: 5.0))
+    time = GroupTime(Clock(lambda: 7.0, lambda: 5.0), ServedMachine())
 
     def __init__(self) -> None:
         self.holds: list[tuple[int, int]] = []

@@ -54,7 +54,7 @@ def test_slots_do_not_move_to_a_group_whose_clock_would_expire_their_keys(tmp_pa
     async def test(shard: Shard) -> None:
         await shard.ask("SET b v EX 600")
         target = shard.host.services[2]
-        target.time.now_ms(target.now_ms() + 3_600_000)
+        target.time._epoch_ms += 3_600_000
         report = await shard.finish(shard.plan(LOWER, 2))
         assert "clocks of groups 1 and 2 differ" in report.error
         assert await shard.ask("GET b") == [b"v"]

@@ -1,5 +1,7 @@
 import time
 
+import pytest
+
 from rafter_storage.portable import elapsed_seconds
 from rafterd.multiraft.routing.clock import BELIEVED_MILLISECONDS, Clock
 from tests.daemon.multiraft.routing.clocks import HOUR, NOON, Hands
@@ -44,16 +46,18 @@ def test_one_wrong_clock_of_three_does_not_count_whichever_it_is() -> None:
             for node in (1, 2):
                 hands.clock.hear(node, NOON + hands.elapsed + errors[node])
             assert hands.error == 0
-            assert not any(hands.poll(BELIEVED_MILLISECONDS))
+            hands.poll(BELIEVED_MILLISECONDS)
+            assert hands.error == 0
 
 
 def test_a_new_node_adopts_peer_time_at_once_and_later_changes_after_a_delay() -> None:
     hands = Hands()
     hands.ahead = HOUR
     hands.poll(2 * BELIEVED_MILLISECONDS)
-    assert hands.clock.hear(2, NOON + hands.elapsed)
+    hands.clock.hear(2, NOON + hands.elapsed)
     assert hands.error == 0
-    assert not hands.clock.hear(2, NOON + hands.elapsed - HOUR)
+    assert hands.poll(100) == [True]
+    hands.clock.hear(2, NOON + hands.elapsed - HOUR)
     assert not any(hands.poll(1000))
     assert hands.error == 0
 
@@ -66,14 +70,25 @@ def test_the_time_of_a_silent_node_expires() -> None:
     assert hands.error == 0
     hands.poll(BELIEVED_MILLISECONDS + 1000)
     assert hands.error == HOUR
-    assert hands.clock.hear(2, NOON + hands.elapsed), "it is as new"
+    hands.clock.hear(2, NOON + hands.elapsed)
+    assert hands.error == 0, "it is as new"
 
 
-def test_clocks_that_are_behind_an_observed_time_are_ignored() -> None:
+@pytest.mark.parametrize("error_ms", [HOUR, -HOUR])
+@pytest.mark.parametrize("is_own_wrong", [False, True])
+def test_of_two_clocks_the_one_nearer_to_the_log_counts(error_ms: int, is_own_wrong: bool) -> None:
     hands = Hands()
-    hands.clock.hear(2, NOON + hands.elapsed - HOUR)
-    assert hands.error == -HOUR
-    now = NOON + hands.elapsed
-    assert hands.clock.epoch_after(now - 2 * HOUR) == NOON - HOUR
-    assert hands.clock.epoch_after(now - 5000) == NOON
-    assert hands.clock.epoch_after(now + HOUR) == NOON - HOUR, "then none of them helps"
+    hands.ahead = error_ms if is_own_wrong else 0
+    hands.poll(2 * BELIEVED_MILLISECONDS)
+    hands.clock.log_epoch_ms = NOON - HOUR // 3
+    hands.clock.hear(2, NOON + hands.elapsed + error_ms - hands.ahead)
+    assert (hands.error, hands.clock.error_ms) == (0, hands.ahead)
+
+
+def test_the_group_time_of_a_silent_shard_expires() -> None:
+    hands = Hands()
+    hands.clock.hear_group_time(2, 0, NOON + hands.elapsed - HOUR)
+    hands.poll(BELIEVED_MILLISECONDS)
+    assert hands.clock.group_epochs_ms() == [NOON - HOUR]
+    hands.poll(100)
+    assert hands.clock.group_epochs_ms() == []

@@ -15,12 +15,8 @@ class Node:
 
     def __init__(self, number: int) -> None:
         self.hands = Hands()
-        self.news = 0
         self.sent: list[tuple[int, int, Any]] = []
-        self.exchange = TimeExchange(number, self.hands.clock, self, self._on_news)
-
-    def _on_news(self) -> None:
-        self.news += 1
+        self.exchange = TimeExchange(number, 0, self.hands.clock, self)
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
         assert channel is Channel.ADMIN
@@ -38,8 +34,7 @@ class Node:
 def test_the_time_is_sent_on_connect_and_periodically() -> None:
     node = Node(1)
     node.exchange.link_changed(2, 0, is_up=True)
-    node.exchange.link_changed(1, 1, is_up=True)
-    expected = [(2, 0, ["time", NOON + node.hands.elapsed])]
+    expected = [(2, 0, ["time", NOON + node.hands.elapsed, 0])]
     assert node.taken() == expected
     node.exchange.send_time()
     assert node.taken() == expected
@@ -55,9 +50,25 @@ def test_a_node_with_a_wrong_clock_learns_so_from_its_first_peer() -> None:
     assert node.hands.error == HOUR
     item = ["time", NOON + node.hands.elapsed]
     receive(node.exchange, 2, 0, [["status", 7], item, ["status-of", 8]])
-    assert (node.hands.error, node.news) == (0, 1)
-    receive(node.exchange, 2, 0, [item])
-    assert node.news == 1
+    assert node.hands.error == 0
+
+
+def test_shards_of_one_node_share_the_time_of_groups_but_have_one_vote() -> None:
+    node, other = Node(1), Node(1)
+    node.exchange.groups_epoch_ms = NOON - HOUR
+    node.hands.ahead = HOUR
+    node.exchange.link_changed(1, 1, is_up=True)
+    other.hands.clock.log_epoch_ms = NOON + HOUR
+    receive(other.exchange, 1, 1, [item for _, _, item in node.taken()])
+    assert (other.hands.clock.group_epochs_ms(), other.hands.error) == ([NOON - HOUR], 0)
+
+
+def test_the_time_of_groups_is_reported_only_while_it_differs_from_the_wall_clock() -> None:
+    node = Node(1)
+    for epoch_ms, reported_ms in ((NOON - HOUR, [NOON - HOUR]), (NOON - 500, [])):
+        node.exchange.groups_epoch_ms = epoch_ms
+        node.exchange.send_time()
+        assert node.hands.clock.group_epochs_ms() == reported_ms
 
 
 @pytest.mark.parametrize("item", [["time"], ["time", "noon"], ["time", True], ["time", 1.5]])

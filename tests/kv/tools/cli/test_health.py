@@ -26,6 +26,10 @@ GROUP = group_row(1, 1, 2, replicas=[{"node": node, "state": "serving"} for node
             ["each of groups 1, 2 lacks a replica"],
         ),
         ({"shards": [{"node": 2, "disk_full": 1}]}, ["node 2 has a full disk"]),
+        (
+            {"shards": [{"node": 2, "clock_error_ms": 86_400_000}] * 2},
+            ["the clock of node 2 is wrong by 86,400 s"],
+        ),
         ({"last_backup_ms": 1}, ["no backup within 3600 s"]),
     ],
 )
