@@ -22,7 +22,7 @@ RELEASES = {
     4: "576feabed5781c1c20a47d08b2dc37958f2a5d2f",
     5: "4fe62ca8ffbc464d27ac93be45e6be72ced7c783",
     6: "87975bddfd72e474323c5b52efd4a9ce8e136e32",
-    7: "b3ec9a793552aa1ebb12b2956d670018244a6ece",
+    7: "de55472807af65c4d3716ca96e1909c9baeda364",
 }
 LEVEL_0_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
 LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_core.features import FEATURE_LEVEL
+from rafter_core.features import BLOOM_LEVEL, FEATURE_LEVEL
 from rafterd.config.describe import to_toml
 from rafterd.config.loading import load_config
 from tests.cluster.backups import Archive, cli, content, fill
@@ -33,7 +33,9 @@ TAKEN = "rafter_snapshots_taken_total"
 
 
 @contextmanager
-def held(directory: Path, nodes: int, packages: Path | None = None) -> Iterator[Cluster]:
+def held(
+    directory: Path, nodes: int, packages: Path | None = None, level: int = PREVIOUS
+) -> Iterator[Cluster]:
     """Found a cluster whose nodes all have the variable, whatever their version."""
     extra = PATIENT | {"snapshot": "log_bytes = 200000"}
     cluster = Cluster(directory, nodes, groups=2, shards_of_node={1: 2}, extra=extra)
@@ -42,10 +44,20 @@ def held(directory: Path, nodes: int, packages: Path | None = None) -> Iterator[
             node.start(HOLD, packages)
         for node in cluster:
             node.wait_ready(SECONDS)
-        wait_for(lambda: levels(cluster) == {PREVIOUS}, "the cluster has its level")
+        wait_for(lambda: levels(cluster) == {level}, "the cluster has its level")
         yield cluster
     finally:
         cluster.stop()
+
+
+@contextmanager
+def held_below_filters(directory: Path) -> Iterator[Cluster]:
+    """Upgrade a node, and hold it at a level that lacks commands and a type. The newest may not."""
+    level = BLOOM_LEVEL - 1
+    with held(directory, 1, packages_of(RELEASES[level], directory / "old"), level) as cluster:
+        restart(cluster[1])
+        wait_for(lambda: cluster[1].metric("rafter_upgrade_held") == 1, "the level is held")
+        yield cluster
 
 
 def levels(cluster: Cluster) -> set[float]:
@@ -64,28 +76,20 @@ def restart(node: Node, packages: Path | None = None) -> None:
 
 
 @pytest.mark.quick
-def test_a_held_cluster_says_how_to_finalize_and_then_has_all_commands(tmp_path: Path) -> None:
-    newer = ["RAFTER.TOP 0", "ACL SETUSER u +rafter.top", "ACL SETUSER u (-RAFTER.FINALIZE)"]
-    newer += ["BF.ADD filter a", "EVAL return(redis.call('BF.ADD',KEYS[1],'a')) 1 filter"]
+def test_a_held_cluster_says_how_to_finalize_and_then_stays_finalized(tmp_path: Path) -> None:
     with held(tmp_path, 1) as cluster:
         node = cluster[1]
         with client_of(node) as client:
-            for line in newer:
-                with pytest.raises(redis.ResponseError, match=f"is held until you run {ADVICE}"):
-                    client.execute_command(*line.split())
-            client.execute_command("ACL", "SETUSER", "u", "+BF.ADD", "+@bloom")  # as in 0.6.0
             with pytest.raises(redis.ResponseError, match="Unknown"):
                 client.eval("return redis.call('RAFTER.FINALIZE')", 0)
             client.execute_command("ACL SETUSER", "app", "+@all", "-@admin")
             assert b"no permissions" in client.acl_dryrun("app", "RAFTER.FINALIZE")
-            report = cli(cluster, "status")
-            assert report.returncode == 0
-            assert f"held at {PREVIOUS} by node 1".encode() in report.stdout
-            assert ADVICE.encode() in report.stdout
-            assert node.metric("rafter_upgrade_held") == 1
-            assert cli_json(cluster, "upgrade", "finalize") == {"feature_level": FEATURE_LEVEL}
-            for line in newer:
-                client.execute_command(*line.split())
+        report = cli(cluster, "status")
+        assert report.returncode == 0
+        assert f"held at {PREVIOUS} by node 1".encode() in report.stdout
+        assert ADVICE.encode() in report.stdout
+        assert node.metric("rafter_upgrade_held") == 1
+        assert cli_json(cluster, "upgrade", "finalize") == {"feature_level": FEATURE_LEVEL}
         restart(node)
         wait_for(node.has_all_commands, "it stays finalized")
         assert cli_json(cluster, "status")["upgrade_held_by"] == []
@@ -113,14 +117,20 @@ def test_nodes_that_are_replaced_or_added_without_the_setting_end_no_hold(tmp_pa
         assert levels(cluster) == {FEATURE_LEVEL}
 
 
-def test_a_held_cluster_takes_newer_data_only_once_it_is_finalized(tmp_path: Path) -> None:
+def test_a_held_cluster_takes_newer_commands_and_data_once_finalized(tmp_path: Path) -> None:
+    newer = ["RAFTER.TOP 0", "ACL SETUSER u +rafter.top", "ACL SETUSER u (-RAFTER.FINALIZE)"]
+    newer += ["BF.ADD other a", "EVAL return(redis.call('BF.ADD',KEYS[1],'a')) 1 other"]
     backup, export = tmp_path / "newer.backup", tmp_path / "newer.rdb"
     with running_cluster(tmp_path / "newer", 1) as cluster, client_of(cluster[1]) as client:
         client.bf().add("filter", "a")
         payload = client.dump("filter")
         cli_json(cluster, "backup", backup)
         cli_json(cluster, "export", export)
-    with held(tmp_path / "held", 1) as cluster, client_of(cluster[1]) as client:
+    with held_below_filters(tmp_path / "held") as cluster, client_of(cluster[1]) as client:
+        for line in newer:
+            with pytest.raises(redis.ResponseError, match=f"is held until you run {ADVICE}"):
+                client.execute_command(*line.split())
+        client.execute_command("ACL", "SETUSER", "u", "+BF.ADD", "+@bloom")  # as in 0.6.0
         with pytest.raises(redis.ResponseError, match=ADVICE):
             client.restore("filter", 0, payload)
         for command, source in (("restore", backup), ("import", export)):
@@ -131,6 +141,8 @@ def test_a_held_cluster_takes_newer_data_only_once_it_is_finalized(tmp_path: Pat
         cli_json(cluster, "upgrade", "finalize")
         cli_json(cluster, "restore", backup)
         assert client.bf().exists("filter", "a")
+        for line in newer:
+            client.execute_command(*line.split())
 
 
 def test_the_previous_release_accepts_the_sample_and_the_shown_defaults(tmp_path: Path) -> None:
@@ -221,7 +233,8 @@ def test_a_cluster_goes_back_and_forward_again_under_load_and_loses_nothing(tmp_
             wait_for(lambda: cluster[3].metric(INSTALLED) > 0, "it has a snapshot of a newer node")
             cli_json(cluster, "check")
             roll(cluster, load, [2, 1], old)
-            assert not any("upgrade_held" in node.http("/metrics")[1] for node in cluster)
+            versions = {row["feature_level"] for row in cli_json(cluster, "status")["nodes"]}
+            assert versions == {PREVIOUS}
             assert all_kinds(cluster[1], script) == expected
             with client_of(cluster[2]) as client:
                 assert client.config_get("slowlog-max-len") == {"slowlog-max-len": "77"}
