@@ -80,7 +80,7 @@ def test_a_held_cluster_says_how_to_finalize_and_then_stays_finalized(tmp_path: 
     with held(tmp_path, 1) as cluster:
         node = cluster[1]
         with client_of(node) as client:
-            with pytest.raises(redis.ResponseError, match="Unknown"):
+            with pytest.raises(redis.ResponseError, match="not allowed from script"):
                 client.eval("return redis.call('RAFTER.FINALIZE')", 0)
             client.execute_command("ACL SETUSER", "app", "+@all", "-@admin")
             assert b"no permissions" in client.acl_dryrun("app", "RAFTER.FINALIZE")
@@ -131,6 +131,8 @@ def test_a_held_cluster_takes_newer_commands_and_data_once_finalized(tmp_path: P
             with pytest.raises(redis.ResponseError, match=f"is held until you run {ADVICE}"):
                 client.execute_command(*line.split())
         client.execute_command("ACL", "SETUSER", "u", "+BF.ADD", "+@bloom")  # as in 0.6.0
+        with pytest.raises(redis.ResponseError, match="Unknown"):
+            client.eval("return redis.call('RAFTER.FINALIZE')", 0)
         with pytest.raises(redis.ResponseError, match=ADVICE):
             client.restore("filter", 0, payload)
         for command, source in (("restore", backup), ("import", export)):
