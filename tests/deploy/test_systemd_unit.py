@@ -58,6 +58,30 @@ def test_the_backup_units_verify_without_warnings(tmp_path: Path) -> None:
 
 
 @needs_systemd_analyze
+@pytest.mark.parametrize(
+    ("name", "disk"),
+    [
+        ("rafterd", "/var/lib/private/rafterd"),
+        ("rafterd", "/var/lib/private/rafterd/data"),
+        ("rafter-backup", "/var/lib/private/rafter-backup"),
+        ("rafter-archive", "/var/lib/private/rafter-archive"),
+        ("rafter-drill", "/var/lib/private/rafter-backup"),
+        ("rafter-drill", "/var/cache/private/rafter-drill"),
+    ],
+)
+def test_a_unit_does_not_start_without_its_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, disk: str
+) -> None:
+    mount = disk[1:].replace("-", r"\x2d").replace("/", "-") + ".mount"
+    (tmp_path / mount).write_text(f"[Mount]\nWhat=tmpfs\nType=tmpfs\nWhere={disk}\n")
+    text = (UNIT.parent / f"{name}.service").read_text(encoding="utf-8")
+    (copy := tmp_path / f"{name}.service").write_text(re.sub(r"/opt/rafter/bin/\S+", "true", text))
+    monkeypatch.setenv("SYSTEMD_LOG_LEVEL", "debug")  # prints the dependencies
+    result = analyze("verify", str(copy))
+    assert f"Requires: {mount} " in result.stdout, result.stdout
+
+
+@needs_systemd_analyze
 def test_the_unit_is_hardened() -> None:
     result = analyze("security", "--offline=true", "--threshold=20", str(UNIT))
     exposure = re.search(r"Overall exposure level for \S+: ([0-9.]+)", result.stdout)
