@@ -20,7 +20,7 @@ RUN /opt/rafter/bin/pip install --no-cache-dir '/source[server,s3]'
 FROM runtime
 RUN groupadd --gid 10001 rafter \
  && useradd --uid 10001 --gid rafter --home-dir /data --no-create-home rafter \
- && install -d -o rafter -g rafter /data
+ && install -d -o rafter -g rafter /data /tls
 COPY --from=build /opt/rafter /opt/rafter
 ENV PATH=/opt/rafter/bin:/usr/bin:/bin \
     RAFTERD_NODE__DATA_DIR=/data/rafterd \

@@ -19,10 +19,12 @@ auth:
   existingSecret: ""
 
 tls:
-  # A Secret with ca.crt, tls.crt and tls.key, for clients and peers. Empty: no TLS.
+  # A Secret with ca.crt, tls.crt and tls.key, for clients and peers. Empty: clients use no TLS, and
+  # peers a generated certificate, unless config.peer.insecure is true.
+  # Set it if you render the chart without a cluster, as `helm template` and Argo CD do.
   existingSecret: ""
 
-# Only the pods of this release may reach the peer ports, which ask for no password.
+# Only the pods of this release may reach the peer ports.
 networkPolicy: true
 
 # Any setting of rafterd, by section and key. $(POD_NAME) is replaced in values.

@@ -97,6 +97,8 @@ def test_pods_start_together_and_resolve_before_they_are_ready() -> None:
     assert stateful_set["podManagementPolicy"] == "Parallel"
     assert (peers["clusterIP"], peers["publishNotReadyAddresses"]) == ("None", True)
     labels = stateful_set["template"]["metadata"]["labels"]
+    assert labels == stateful_set["selector"]["matchLabels"]
+    del labels["rafter/peer-tls"]
     assert labels == peers["selector"] == objects["Service/rafter"]["spec"]["selector"]
     assert labels == objects["PodDisruptionBudget/rafter"]["spec"]["selector"]["matchLabels"]
 
@@ -114,8 +116,8 @@ def test_a_pod_has_temporary_space_and_time_to_wait_for_a_quorum(value: str, sec
     objects = render(*REQUIRED, f"quorumWaitSeconds={value}")
     pod = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
-    assert pod["volumes"] == [{"name": "tmp", "emptyDir": {}}]
-    assert [each["name"] for each in container["volumeMounts"]] == ["data", "tmp"]
+    assert pod["volumes"][0] == {"name": "tmp", "emptyDir": {}}
+    assert [each["name"] for each in container["volumeMounts"]] == ["data", "tmp", "tls"]
     assert pod["terminationGracePeriodSeconds"] == seconds + 30
     assert (f"timeout {seconds} rafter-cli" in str(container.get("lifecycle"))) == bool(seconds)
 
@@ -312,9 +314,11 @@ def test_an_empty_majority_waits_for_the_recovery_of_the_last_volume(network: Ne
 
 def test_the_image_runs_a_compiled_single_node(network: Network) -> None:
     config = network.image.config
-    command = [*config["Entrypoint"], "--insecure", "--set", "client.announce_host=127.0.0.1"]
+    command = [*config["Entrypoint"], "--peer-listen=127.0.0.1:17379", "--set=client.insecure=true"]
+    command += ["--set=client.announce_host=127.0.0.1"]
+    password = {"RAFTERD_CLIENT__REQUIREPASS": "secret", "RAFTERCLI_PASSWORD": "secret"}
     mounts = {"/data": network.volume("data", 10001, 10001)}
-    node = Container(network, Spec("3f2a9c", command, {}, mounts, config["User"]))
+    node = Container(network, Spec("3f2a9c", command, password, mounts, config["User"]))
     wait_for(lambda: node.answers(9379, "/readyz"), "the node is ready", WAIT_SECONDS)
     assert node.cli("put", "greeting", "hello") == "OK"
     assert "\ncompiled" in node.execute("rafterd", "--version").stdout
@@ -326,6 +330,11 @@ def test_the_compose_services_form_a_cluster_with_their_published_ports(network:
     root, config = network.image
     owner, check = (root / "data").stat(), config["Healthcheck"]["Test"][1:]
     nodes: list[Container] = []
+    first = services.pop("certificate")
+    command = [*first["entrypoint"], first["command"][0].replace("$$", "$")]
+    mounts = {"/tls": network.volume("tls", owner.st_uid, owner.st_gid)}
+    job = Container(network, Spec("certificate", command, {}, mounts, config["User"]))
+    assert job.process.wait(WAIT_SECONDS) == 0, job.log()
     for name, service in services.items():
         assert not nodes or nodes[0].execute(*check).returncode == 1
         mounts = {
@@ -334,7 +343,7 @@ def test_the_compose_services_form_a_cluster_with_their_published_ports(network:
             )
             for each in service["volumes"]
         }
-        command = config["Entrypoint"] + service["command"]
+        command = config["Entrypoint"]
         spec = Spec(service["hostname"], command, service["environment"], mounts, config["User"])
         nodes.append(Container(network, spec))
         network.publish(name, nodes[-1].address)

@@ -1,5 +1,6 @@
 """Renders the chart with Helm, and starts its pods as the kubelet would."""
 
+import base64
 import os
 import re
 import shutil
@@ -27,8 +28,18 @@ def render(*values: str | Path) -> dict[str, Any]:
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}
 
 
+def unpack_secret(secret: dict[str, Any], directory: Path) -> None:
+    directory.mkdir()
+    for key, text in secret["data"].items():
+        (directory / key).touch(0o600)
+        (directory / key).write_bytes(base64.b64decode(text))
+
+
 class Release:
-    """An installed chart. A mounted Secret is the directory of that name beside the volumes."""
+    """An installed chart. A mounted Secret is the directory of that name beside the volumes.
+
+    The first certificate that the chart generates stays, as its Secret is immutable.
+    """
 
     def __init__(self, network: Network, *values: str) -> None:
         self.network = network
@@ -40,6 +51,9 @@ class Release:
         self._values += values
         self._objects = render(*self._values)
         self.stateful_set = self._objects["StatefulSet/rafter"]["spec"]
+        directory = self.network.directory / "rafter-peer-tls"
+        if "Secret/rafter-peer-tls" in self._objects and not directory.exists():
+            unpack_secret(self._objects["Secret/rafter-peer-tls"], directory)
 
     def host(self, ordinal: int) -> str:
         return f"rafter-{ordinal}.{self.stateful_set['serviceName']}.{DOMAIN}"

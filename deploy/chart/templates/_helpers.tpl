@@ -36,6 +36,12 @@ valueFrom:
     key: password
 {{- end }}
 
+{{/* Not empty if the peers use the certificate that the chart generates. */}}
+{{- define "rafter.generatesTls" -}}
+{{- $insecure := get (.Values.config.peer | default dict) "insecure" | toString | lower -}}
+{{- if not (or .Values.tls.existingSecret (has $insecure (list "true" "1"))) }}true{{ end -}}
+{{- end }}
+
 {{/* What the pods of servers and of backups have in common. */}}
 {{- define "rafter.pod" -}}
 automountServiceAccountToken: false

@@ -1,8 +1,17 @@
 {{- $name := include "rafter.name" . }}
 {{- $host := printf "$(POD_NAME).%s-peers.%s" $name (include "rafter.domain" .) }}
+{{- $generatesTls := include "rafter.generatesTls" . }}
+{{- $tlsSecret := $generatesTls | empty | ternary .Values.tls.existingSecret (print $name "-peer-tls") }}
+{{- $labels := include "rafter.selector" . | fromYaml }}
+{{- /* A client port without TLS needs this setting, even with a password. */}}
 {{- $client := dict "insecure" true }}
-{{- $peer := dict "insecure" true }}
-{{- if .Values.tls.existingSecret }}
+{{- $peer := dict }}
+{{- if $generatesTls }}
+{{- $peer = dict "tls_certificate" "/tls/tls.crt" "tls_key" "/tls/tls.key" "tls_ca" "/tls/ca.crt" }}
+{{- /* A rolling update to or from this certificate would split the cluster. Kubernetes refuses to
+change a selector, so this label prevents that even where `lookup` finds nothing. */}}
+{{- $labels = set $labels "rafter/peer-tls" "generated" }}
+{{- else if .Values.tls.existingSecret }}
 {{- $client = dict "tls_certificate" "/tls/tls.crt" "tls_key" "/tls/tls.key" }}
 {{- $peer = merge (dict "tls_ca" "/tls/ca.crt") $client }}
 {{- end }}
@@ -14,6 +23,14 @@
 {{- $zoneFrom := include "rafter.zoneFrom" . }}
 {{- $selector := dict "matchLabels" (include "rafter.selector" . | fromYaml) }}
 {{- $spread := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $selector }}
+{{- /* Pods may have outlived their StatefulSet. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" dict }}
+{{- with $running | default (lookup "v1" "Pod" .Release.Namespace (print $name "-0")) }}
+{{- if ne (hasKey .metadata.labels "rafter/peer-tls") (not (empty $generatesTls)) }}
+{{- $keep := ternary "keep tls.existingSecret and config.peer.insecure unset" "set config.peer.insecure=true, or tls.existingSecret if the release has one" (empty $generatesTls) }}
+{{- fail (printf "this upgrade changes the TLS between the pods, which needs all of them stopped. To upgrade without that, %s. To change it, run `kubectl -n %s delete statefulset %s --cascade=orphan` and `kubectl -n %s delete pod --grace-period=30 -l app.kubernetes.io/instance=%s,app.kubernetes.io/component=server`, and upgrade again. The volumes stay" $keep $.Release.Namespace $name $.Release.Namespace $.Release.Name) }}
+{{- end }}
+{{- end }}
 {{- if lt (int .Values.replicas) 3 }}
 {{- fail "replicas must be at least 3" }}
 {{- end }}
@@ -29,10 +46,10 @@ spec:
   podManagementPolicy: Parallel
   minReadySeconds: 15
   selector:
-    matchLabels: {{- include "rafter.selector" . | nindent 6 }}
+    matchLabels: {{- toYaml $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "rafter.selector" . | nindent 8 }}
+      labels: {{- toYaml $labels | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "rafter.pod" . | nindent 6 }}
@@ -106,7 +123,12 @@ spec:
           {{- if .Values.maintenance }}
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           {{- else }}
+          {{- if or .Values.tls.existingSecret (hasKey (.Values.config.client | default dict) "insecure") }}
           command: [rafterd]
+          {{- else }}
+          # Without TLS, only the password protects the client ports.
+          command: [sh, -c, ': "${RAFTERD_CLIENT__REQUIREPASS:?the password in the Secret is empty}"; exec rafterd']
+          {{- end }}
           {{- if $waitSeconds }}
           # With Parallel, an update deletes a pod even while a lower one is not ready.
           lifecycle:
@@ -138,7 +160,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
-            {{- if .Values.tls.existingSecret }}
+            {{- if $tlsSecret }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
       volumes:
@@ -151,7 +173,7 @@ spec:
               - serviceAccountToken: {path: token, expirationSeconds: 600}
               - configMap: {name: kube-root-ca.crt}
       {{- end }}
-      {{- with .Values.tls.existingSecret }}
+      {{- with $tlsSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
       {{- end }}

@@ -1,0 +1,139 @@
+"""The certificate that the chart generates for its pods. These tests need Helm, and no image."""
+
+import contextlib
+import json
+import subprocess
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from rafterd.config.loading import load_config
+from rafterd.config.tls import NodeTls
+from tests.containers.release import DEPLOY, REQUIRED, render, unpack_secret
+from tests.containers.runtime import run
+
+SECRET, PODS = "Secret/rafter-peer-tls", "StatefulSet/rafter"
+INSECURE = "config.peer.insecure=true"
+KINDS = {
+    "/api/v1": ("Secret", "ConfigMap", "Service", "Pod"),
+    "/apis/apps/v1": ("StatefulSet",),
+    "/apis/policy/v1": ("PodDisruptionBudget",),
+}
+
+
+def container_of(objects: dict[str, Any]) -> Any:
+    return objects[PODS]["spec"]["template"]["spec"]["containers"][0]
+
+
+def variables_of(objects: dict[str, Any]) -> dict[str, str]:
+    return {each["name"]: each.get("value", "") for each in container_of(objects)["env"]}
+
+
+@contextlib.contextmanager
+def kubernetes_with(objects: dict[str, Any]) -> Iterator[str]:
+    """Serve as much of the API as Helm needs to look these objects up; yield its URL."""
+    versions = [path.removeprefix("/apis/") for path in KINDS if path != "/api/v1"]
+    groups = [
+        {"name": each[:-3], "versions": [{"groupVersion": each, "version": "v1"}]}
+        for each in versions
+    ]
+    answers: dict[str, Any] = {
+        "/version": {"major": "1", "minor": "35", "gitVersion": "v1.35.0"},
+        "/api": {"versions": ["v1"]},
+        "/apis": {"groups": groups},
+    }
+    for path, kinds in KINDS.items():
+        resources = [
+            {"name": f"{kind.lower()}s", "kind": kind, "namespaced": True, "verbs": ["get"]}
+            for kind in kinds
+        ]
+        answers[path] = {"groupVersion": path.split("/", 2)[2], "resources": resources}
+        for name, each in objects.items():
+            if each["kind"] in kinds:
+                answers[f"{path}/namespaces/shop/{name.lower().replace('/', 's/')}"] = each
+
+    class Api(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            answer = answers.get(self.path.partition("?")[0])
+            self.send_response(404 if answer is None else 200)
+            self.send_header("Content-Type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(answer or {}).encode())
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Api) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def upgrade(installed: dict[str, Any], directory: Path, *values: str) -> dict[str, Any]:
+    """Render the chart against a cluster that has these objects."""
+    with kubernetes_with(installed) as url:
+        text = run(
+            "env", f"KUBECACHEDIR={directory}", "helm", "template", "rafter", DEPLOY / "chart",
+            "--namespace=shop", "--is-upgrade", "--dry-run=server", "--disable-openapi-validation",
+            "--kubeconfig=/dev/null", f"--kube-apiserver={url}",
+            *(f"--set={each}" for each in (*REQUIRED, "networkPolicy=false", *values)),
+        )  # fmt: skip
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in yaml.safe_load_all(text)}
+
+
+@pytest.mark.parametrize("node", [1, 999])
+def test_by_default_pods_have_a_certificate_for_any_node_id(tmp_path: Path, node: int) -> None:
+    objects = render(*REQUIRED)
+    unpack_secret(objects[SECRET], tmp_path / "tls")
+    variables = variables_of(objects)
+    assert "RAFTERD_PEER__INSECURE" not in variables
+    files = {key: f"{tmp_path}{text}" for key, text in variables.items() if "PEER__TLS" in key}
+    config = load_config(environment=files, overrides={"node.id": str(node)}).config
+    assert NodeTls(config).peer is not None  # it has shaken hands with itself as that node
+
+
+def test_an_upgrade_that_scales_keeps_the_certificate_and_the_pods(tmp_path: Path) -> None:
+    installed = render(*REQUIRED)
+    upgraded = upgrade(installed, tmp_path, "replicas=5")
+    assert upgraded[SECRET] == installed[SECRET]
+    assert upgraded[PODS]["spec"]["template"] == installed[PODS]["spec"]["template"]
+
+
+def test_an_upgrade_cannot_turn_tls_on_or_off_beside_running_pods(tmp_path: Path) -> None:
+    plain, protected = render(*REQUIRED, INSECURE), render(*REQUIRED)
+    for installed, values in (plain, ()), (protected, (INSECURE,)):
+        with pytest.raises(AssertionError, match="needs all of them stopped"):
+            upgrade(installed, tmp_path, *values)
+    assert SECRET not in upgrade(plain, tmp_path, INSECURE)
+    orphan = plain.pop(PODS)["spec"]["template"] | {"apiVersion": "v1", "kind": "Pod"}
+    with pytest.raises(AssertionError, match="needs all of them stopped"):
+        upgrade(plain | {"Pod/rafter-0": orphan}, tmp_path)
+    assert SECRET in upgrade(plain, tmp_path)
+
+
+def test_without_a_lookup_such_changes_touch_fields_that_kubernetes_keeps() -> None:
+    protected = render(*REQUIRED)
+    assert protected[SECRET]["immutable"] is True
+    for value in INSECURE, "tls.existingSecret=mine":
+        other = render(*REQUIRED, value)
+        assert SECRET not in other
+        selector = other[PODS]["spec"]["selector"]
+        assert selector != protected[PODS]["spec"]["selector"]
+        assert selector["matchLabels"] == other["Service/rafter"]["spec"]["selector"]  # as in 0.8.0
+
+
+def test_jobs_get_no_certificate_of_the_peers() -> None:
+    objects = render(*REQUIRED, "archive.enabled=true", "archive.s3=s3://b/a")
+    assert "tls" not in json.dumps(objects["Deployment/rafter-archive"])
+    assert "RAFTERCLI_CACERT" not in variables_of(objects)
+
+
+def test_a_pod_without_client_tls_does_not_start_with_an_empty_password() -> None:
+    command, empty = container_of(render(*REQUIRED))["command"], {"RAFTERD_CLIENT__REQUIREPASS": ""}
+    done = subprocess.run(command, env=empty, capture_output=True, text=True, timeout=60)
+    assert done.returncode
+    assert "the password in the Secret is empty" in done.stderr
