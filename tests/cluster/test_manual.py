@@ -58,6 +58,7 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
     file.write_text(configuration)
     machine.run(example("tls", "rafterd cert authority tls"))
     machine.run(example("tls", "groupadd").replace("-m 0640", "-m 0600"))
+    run_shell(example("users", "install"), machine.etc)
     recipe = example("deployment", "install -D").splitlines()
     recipe += example("deployment", "/opt/rafter/bin/rafterd config check").splitlines()
     script = "\n".join(('systemctl() { echo "$@"; }', *recipe))
@@ -219,8 +220,8 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
     authority, of_node, of_client = certificates.splitlines()
     deploy = example("tls", "groupadd")
     make_password = example("users", "install")
-    named = example("users", "[client]\nrequirepass_file")
-    configuration = example("deployment", "[node]").replace("[client]\n", named)
+    configuration = example("deployment", "[node]")
+    assert example("users", "[client]\nrequirepass_file").splitlines()[1] in configuration
     run_shell(f"{authority}\n{of_client}\n{make_password}", tmp_path)
     for machine in machines:
         machine.run(f"{of_node}\n{deploy}")
@@ -237,7 +238,6 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
     )
     wait_for(lambda: not warm.run("rafter_kv.cli", "status", *client).returncode, "they serve")
     health = machines[0].of_here(example("deployment", "rafter-cli")).split()[1:]
-    health += ["--password-file", str(tmp_path / "password")]
     wait_for(lambda: warm.run("rafter_kv.cli", *health).stdout.startswith(b"healthy"), "health")
     renew = example("tls", "mkdir")
     run_shell(example("tls", "rafterd cert authority new"), tmp_path)
