@@ -1,6 +1,7 @@
 """Keeps a node that has lost its data from bootstrapping again while its former peers connect.
 
-`rafterd.supervisor.bootstrap` needs this for the sole initial member of a cluster, its *founder*.
+Several initial members wait in `rafterd.shard.founding`, and found no cluster after such a call.
+`rafterd.supervisor.bootstrap` stops the sole initial member of a cluster, its *founder*.
 Without TLS anybody can send a hello. So a founder whose users all need passwords accepts only a
 call that proves one of them. Peers that share no password with it cannot stop it, but then their
 clients cannot log in to it either.
@@ -62,14 +63,17 @@ class FormerPeers:
         self._call: asyncio.Task[None] | None = None
 
     def refused(self, hello: Hello) -> None:
-        """Report a refused caller that is a former peer; the supervisor decides."""
-        config = self._config
-        if not config.founds_alone or self._publication().layout.last_node:
+        """Report a refused caller that is a former peer, to `Probation` or to `Founding`."""
+        config, known = self._config, self._publication()
+        if config.cluster.token or known.layout.last_node:
             return
         earlier = config.with_earlier_groups() if config.cluster.is_automatic else config
         is_of_cluster = hello.cluster_id in (config.cluster_id, earlier.cluster_id)
-        # Nodes that join get higher IDs than the initial member.
-        if is_of_cluster and hello.node_id > config.node.id and self._is_proven(hello):
+        # Nodes that join get higher IDs than the initial members.
+        if not is_of_cluster or hello.node_id <= config.founders[-1]:
+            return
+        # Among several initial members a call only delays a new cluster, so it needs no proof.
+        if self._is_proven(hello) if config.founds_alone else not known.version:
             self._shared.set_counter(0, Counter.FORMER_PEER, hello.node_id)
 
     def _is_proven(self, hello: Hello) -> bool:

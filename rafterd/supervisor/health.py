@@ -12,13 +12,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from http import HTTPStatus
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from rafterd.counters import Counter, GroupCounter
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
+
+FOUNDING_CHECK: Final = "founding"
+"""The check of /readyz that fails while a new cluster waits for its members."""
 
 
 class ShardHealth(NamedTuple):
@@ -68,6 +71,8 @@ def readiness_checks(
 ) -> list[HealthCheck]:
     """Return the checks of /readyz."""
     checks = [HealthCheck("node", _node_problem(shared, is_stopping))]
+    if obstacle := shared.founding_text.read():
+        checks.append(HealthCheck(FOUNDING_CHECK, obstacle.decode()))
     checks += [
         HealthCheck(f"shard_{shard.shard}", "" if shard.is_serving else "it does not serve yet")
         for shard in shards

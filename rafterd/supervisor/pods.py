@@ -2,7 +2,8 @@
 
 A pod with data starts like any node. An empty pod waits here until another pod is ready, and joins
 through it. Only pod 0 creates a cluster, and only when every other pod reports that it is empty: a
-pod that does not answer may have data. See docs/guides/containers.md.
+pod that does not answer may have data. `rafterd.shard.founding` then refuses clients until all pods
+have joined. See docs/guides/containers.md.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from rafterd.config.loading import Joined
 from rafterd.config.schema import Config
 from rafterd.multiraft.address import Address
 from rafterd.supervisor import join
+from rafterd.supervisor.health import FOUNDING_CHECK
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse, HttpServer
 from rafterd.supervisor.ports import open_listener
 from rafterd.supervisor.select_loop import run_once
@@ -97,13 +99,18 @@ class EmptyPod:
                 # Joining in order gives pod N of a new cluster the id N + 1.
                 if self._ordinal and (before := self._others[self._ordinal - 1]) not in nodes:
                     raise NotYet(f"{before} must join first")
-                return Joined(*join.invite(client, "ADD", str(self._own)), {})
+                return self._joined(*join.invite(client, "ADD", str(self._own)))
             node, lost = number_of(own.get("id")), cell_text(own.get("incarnation"))
             if lost:
                 # Refused while that incarnation is connected, or if a group needs it for a quorum.
                 client.call("RAFTER.REPLACE", node, lost)
                 logger.warning(LogEvent("pod replaces its lost data", id=node, incarnation=lost))
-            return Joined(*join.invite(client, "TOKEN", node), {})
+            return self._joined(*join.invite(client, "TOKEN", node))
+
+    def _joined(self, token: str, nodes: list[str]) -> Joined:
+        """Unlike other nodes that join, a pod knows whether its cluster raises the replication."""
+        is_raised = str(self._config.cluster.raise_replication).lower()
+        return Joined(token, nodes, {"cluster.raise_replication": is_raised})
 
 
 def wait_for_cluster(config: Config, environment: Mapping[str, str]) -> None:
@@ -161,6 +168,6 @@ def answering_probes(config: Config) -> Iterator[None]:
 
 def _readiness(address: Address) -> tuple[int, bytes]:
     with contextlib.closing(HTTPConnection(*address, timeout=PROBE_SECONDS)) as connection:
-        connection.request("GET", "/readyz")
+        connection.request("GET", f"/readyz?exclude={FOUNDING_CHECK}")
         with connection.getresponse() as response:
             return response.status, response.read(1024)

@@ -161,7 +161,13 @@ class RunningServices:
 
 
 def make_peer(
-    config: Config, node: int, *, shard: int = 0, shards: int = 1, incarnation: int | None = None
+    config: Config,
+    node: int,
+    *,
+    shard: int = 0,
+    shards: int = 1,
+    incarnation: int | None = None,
+    level: int = 0,
 ) -> Peer:
     """Return an exchanger that speaks for a shard of another node of the cluster."""
     hello = Hello(
@@ -174,6 +180,7 @@ def make_peer(
         shards=shards,
         client_host=HOST,
         client_port=7379,
+        feature_level=level,
     )
     nodes = {number: (address.host, address.port) for number, address in config.nodes.items()}
     return Peer(hello, nodes)

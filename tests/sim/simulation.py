@@ -171,10 +171,7 @@ class Cluster:
 
     def _run(self) -> None:
         world, plan = self.world, self.plan
-        for node in self.nodes.values():
-            world.after(world.draw.uniform(0.0, 0.5), node.start)
-        if plan.has_migrations or plan.is_calm or plan.has_readers:
-            self._await_start()
+        self._start_nodes()
         self.clients = [self._make_client(number) for number in range(plan.clients)]
         takers = self._make_takers()
         if self._transactors is not None:
@@ -222,6 +219,16 @@ class Cluster:
             self._restore(backup)
         self._check_history()
         self._check_cycles(cycles)  # last, since the first violation hides the others
+
+    def _start_nodes(self) -> None:
+        """Start the cluster. It needs all its nodes, so only some runs have faults before that."""
+        world, plan = self.world, self.plan
+        for node in self.nodes.values():
+            world.after(world.draw.uniform(0.0, 0.5), node.start)
+        if plan.has_migrations or plan.is_calm or plan.has_readers:
+            self._await_start()
+        elif world.seed % 8:
+            world.wait(DRAIN_SECONDS, lambda: not self._groups_without_leader())
 
     def _await_start(self) -> None:
         """Wait until every shard takes all commands."""

@@ -521,4 +521,4 @@ _HELP: Final = (
 )
 
 
-command.container(b"XGROUP", "5.0.0", "consumer group", _HELP)
+command.container(b"XGROUP", "5.0.0", "consumer group", _HELP, Trait.NEEDS_CLUSTER)

@@ -10,7 +10,7 @@ from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.table import commands_with
-from rafter_kv.server.connection.refusals import refuse_forbidden
+from rafter_kv.server.connection.refusals import founding_refusal, refuse_forbidden
 from rafter_kv.server.connection.routes import find_route
 from rafter_kv.server.front_end.level_errors import level_refusal
 
@@ -37,7 +37,8 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
     assert queued is not None, "the caller has looked"
     refuse_forbidden(connection, commands, first)
     front_end = connection.front_end
-    knows_all = front_end.feature_level >= FEATURE_LEVEL
+    obstacle = front_end.clients.founding_obstacle
+    knows_all = front_end.feature_level >= FEATURE_LEVEL and not obstacle
     for position in range(first, len(commands)):
         command = commands[position]
         route = find_route(command[0])
@@ -79,5 +80,7 @@ def _check(front_end: FrontEnd, spec: CommandSpec, command: list[bytes]) -> str 
         return found
     if "no_multi" in found.flags:
         return "-ERR Command not allowed inside a transaction"
+    if front_end.clients.founding_obstacle:
+        return founding_refusal(front_end)
     level = max(TRANSACTIONS_LEVEL, spec.needed_level(command))
     return level_refusal(command, level, front_end) if level > front_end.feature_level else None

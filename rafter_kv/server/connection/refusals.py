@@ -90,18 +90,20 @@ def refuse_above_level(
     later commands are removed and returned instead: they have to wait. MULTI is never refused, or
     what follows would be executed: the commands of the transaction are.
 
-    Commands wait in the same way while the node does not know the cluster's users.
+    Commands wait in the same way while the node does not know the cluster's users, and while a new
+    cluster is incomplete.
     """
     clients, cluster_level = front_end.clients, front_end.feature_level
+    unavailable = _why_unavailable(front_end)
     passed = b""  # a name that passes with any arguments
     for position, command in enumerate(commands):
         if command[0] == passed:
             continue
         route = valid_route(command)
-        if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route.spec):
+        if unavailable is not None and route and _needs_cluster(route.spec):
             if may_wait and not clients.is_shut_out:
                 return take_from(commands, position)
-            commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
+            commands[position] = unavailable
             continue
         level = 0 if route is None else route.spec.needed_level(command)
         if level <= cluster_level:
@@ -113,6 +115,21 @@ def refuse_above_level(
         if command[0].upper() != b"MULTI":
             commands[position] = RefusedCommand(level_refusal(command, level, front_end))
     return []
+
+
+def _why_unavailable(front_end: FrontEnd) -> RefusedCommand | None:
+    """Return the refusal of all commands that need the cluster, if this node has none yet."""
+    clients = front_end.clients
+    if clients.is_shut_out:
+        return _SHUT_OUT
+    if clients.founding_obstacle:
+        return RefusedCommand(founding_refusal(front_end))
+    return _NO_USERS if clients.awaits_users else None
+
+
+def founding_refusal(front_end: FrontEnd) -> str:
+    """Return the error that says what a new cluster waits for."""
+    return f"-CLUSTERDOWN {front_end.clients.founding_obstacle}; nothing was executed"
 
 
 def take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:

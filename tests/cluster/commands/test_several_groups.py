@@ -173,16 +173,11 @@ def test_a_new_node_scans_only_its_own_keys_although_its_first_start_was_refused
 ) -> None:
     cluster = Cluster(tmp_path, 3, shards=1, groups=2, extra=CLUSTER_MODE)
     try:
-        late, *others = cluster
+        late = cluster[1]
         late.start({"RAFTERD_CLIENT__REQUIREPASS_FILE": str(tmp_path / "missing")})
         wait_for(lambda: not late.is_running)
         assert "requirepass_file" in late.log_tail()
-        for node in others:
-            node.start()
-        for node in others:
-            node.wait_ready()
-        late.start()
-        late.wait_ready()
+        cluster.start()
         lead(cluster, 1, late)
         with connect(late.client_port) as client:
             assert all(client.set(key, "v") for key in KEYS)

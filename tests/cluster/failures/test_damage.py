@@ -264,11 +264,13 @@ def test_a_second_server_on_the_same_data_directory_is_refused(one_node: Cluster
 def test_a_peer_of_another_cluster_is_refused_and_logged(tmp_path: Path) -> None:
     ours = Cluster(tmp_path / "ours", 3, groups=2)
     try:
+        ours.start()
+        ours[3].kill()
+        ours[3].data_directory.rename(tmp_path / "aside")
         # Node 3 of another cluster, but at the address where ours expects its node 3.
         text = ours[3].config_path.read_text().replace("[cluster]", '[cluster]\nname = "another"')
         ours[3].config_path.write_text(text)
-        for node in ours:
-            node.start()
+        ours[3].start()
         for node in (ours[1], ours[2]):
             node.wait_ready()
         wait_for(

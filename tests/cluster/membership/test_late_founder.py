@@ -1,4 +1,4 @@
-"""A new cluster whose third node has not started yet."""
+"""A cluster whose third node has never started. Release 0.8.0 founded one with a majority."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,11 +15,16 @@ from tests.support.waiting import wait_for
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Yield a cluster that has served a transaction as soon as two nodes were ready."""
+    """Yield a cluster that two nodes of 0.8.0 have founded, after their upgrade."""
     cluster = Cluster(tmp_path, groups=1)
     try:
-        cluster[1].start()
-        cluster[2].start()
+        old, founders = packages_of(RELEASES[7], tmp_path / "founding"), (cluster[1], cluster[2])
+        for node in founders:
+            node.start(packages=old)
+        wait_for(lambda: all(node.has_all_commands(7) for node in founders), "it is founded", 90)
+        cluster.stop()
+        for node in founders:
+            node.start()
         cluster[1].wait_ready()
         with redis.Redis(HOST, cluster[1].client_port) as client:
             assert client.pipeline().hset("a", "field", "value").execute() == [1]
@@ -29,10 +34,10 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def test_a_node_that_never_came_can_be_removed(cluster: Cluster) -> None:
-    assert b"Upgrade" not in cli(cluster, "status").stdout
     cli_json(cluster, "replicas", "2", "--force")
     cli_json(cluster, "node", "remove", "3")
     wait_for(lambda: cli(cluster, "health").returncode == 0, "two nodes are healthy")
+    wait_for(cluster[1].has_all_commands, "it no longer holds the level back")
 
 
 @pytest.mark.long

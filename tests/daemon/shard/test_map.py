@@ -130,6 +130,22 @@ def test_an_empty_node_does_not_vote_while_another_node_may_yet_reject_it(tmp_pa
     run(main())
 
 
+def test_an_empty_node_does_not_vote_once_the_node_that_rejected_it_is_down(tmp_path: Path) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path, nodes=3, groups=1)
+        judge = make_peer(config, 3)
+        judge.registry.update([NodeInfo(1, HOST, config.peer.port, 1, 5, HOST, config.client.port)])
+        async with RunningServices(config) as running, make_peer(config, 2) as peer:
+            exchanger = running.services.exchanger
+            async with judge:
+                await running.tick_until(exchanger.nodes_rejecting_us)
+            await running.tick_until(lambda: not exchanger.nodes_rejecting_us())
+            running.services.tick()
+            assert await term_after_a_request_for_its_vote(running, peer) == 0
+
+    run(main())
+
+
 def test_a_retired_incarnation_stays_inactive_until_its_next_start(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -67,7 +67,9 @@ def test_replay_is_over_when_everything_committed_before_is_applied(tmp_path: Pa
 def test_a_message_in_another_nodes_name_closes_the_link(tmp_path: Path) -> None:
     async def main() -> None:
         config = make_config(tmp_path, nodes=3, groups=1)
-        async with RunningServices(config) as running, make_peer(config, 2) as peer:
+        third = make_peer(config, 3)
+        async with RunningServices(config) as running, make_peer(config, 2) as peer, third:
+            await until(running.services.takes_part)
             await peer.until_up(1)
             send_raft(peer, 1, Message(kind=MessageKind.VOTE, to=1, sender=3, term=5))
             await peer.until_down(1)
@@ -95,6 +97,7 @@ def test_a_malformed_item_closes_the_link(tmp_path: Path, channel: Channel, item
     async def main() -> None:
         config = make_config(tmp_path, nodes=2, groups=1)
         async with RunningServices(config) as running, make_peer(config, 2) as peer:
+            await until(running.services.takes_part)
             await peer.until_up(1)
             peer.send(1, 0, channel, item)
             await peer.until_down(1)
@@ -109,6 +112,7 @@ def test_a_log_that_lost_acknowledged_entries_stops_only_its_group(
     async def main() -> None:
         config = make_config(tmp_path, nodes=2, groups=2)
         async with RunningServices(config) as running, make_peer(config, 2) as peer:
+            await until(running.services.takes_part)
             await peer.until_up(1)
             beyond = Message(kind=MessageKind.HEARTBEAT, to=1, sender=2, term=1, commit=50)
             send_raft(peer, 1, beyond)

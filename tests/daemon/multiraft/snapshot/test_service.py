@@ -11,6 +11,7 @@ from typing import Self
 import pytest
 
 from rafter_core import Membership
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.group_log import GroupLog
@@ -28,7 +29,13 @@ from rafterd.multiraft.snapshot import sender as snapshot_courier
 from rafterd.multiraft.snapshot.service import Recovered, open_snapshots, recover
 from rafterd.multiraft.snapshot.taker import IMAGE_NAME
 from tests.daemon.engine_bench import Journal, entry, run
-from tests.daemon.shard_kit import RunningServices, make_config, make_configs
+from tests.daemon.shard_kit import (
+    INCARNATION,
+    RunningServices,
+    make_config,
+    make_configs,
+    make_peer,
+)
 from tests.daemon.snapshot_bench import SnapshotDisk
 from tests.storage.snapshot_support import manifest_of
 from tests.support.waiting import DEADLINE_SECONDS, until
@@ -222,6 +229,13 @@ class Nodes:
             running = RunningServices(self.configs[node])
             self.running[node] = await running.__aenter__()
 
+    async def found_without_data_on_3(self) -> None:
+        """Start nodes 1 and 2. Node 3 only greets them, and is gone before it stores anything."""
+        await self.start(1, 2)
+        shared = [running.shared for running in self.running.values()]
+        async with make_peer(self.configs[1], 3, incarnation=INCARNATION, level=FEATURE_LEVEL):
+            await self.until(lambda: all(each.feature_level for each in shared))
+
     async def stop(self, *nodes: int) -> None:
         for node in nodes:
             running = self.running.pop(node)
@@ -289,7 +303,7 @@ class Nodes:
 def test_a_late_node_catches_up_by_snapshot_and_can_lead(tmp_path: Path) -> None:
     async def main() -> None:
         async with Nodes(tmp_path) as nodes:
-            await nodes.start(1, 2)
+            await nodes.found_without_data_on_3()
             await nodes.cut_logs()
             await nodes.start(3)
             await nodes.until(lambda: nodes.keys() == {nodes.sequence})
@@ -324,7 +338,7 @@ def test_the_log_knows_while_a_snapshot_is_written(
 
     async def main() -> None:
         async with Nodes(tmp_path) as nodes:
-            await nodes.start(1, 2)
+            await nodes.found_without_data_on_3()
             await nodes.write(1)
             services = nodes.running[1].services
             log = services.engine._log
@@ -349,7 +363,7 @@ def test_a_transfer_resumes_after_the_shard_restarts(
             snapshot__bytes_per_second=80_000,
             snapshot__chunk_bytes=4096,
         ) as nodes:
-            await nodes.start(1, 2)
+            await nodes.found_without_data_on_3()
             await nodes.write(60)
             await nodes.cut_logs()
             await nodes.start(3)
@@ -418,7 +432,7 @@ def test_a_receiver_with_a_full_disk_is_reported_and_retried(
 
     async def main() -> None:
         async with Nodes(tmp_path) as nodes:
-            await nodes.start(1, 2)
+            await nodes.found_without_data_on_3()
             await nodes.cut_logs()
             await nodes.start(3)
             disk = SnapshotDisk()
