@@ -169,7 +169,7 @@ def with_joined(
         return dict(settings)
     fixed = {
         **token.settings(),
-        "cluster.raise_replication": "false",
+        "cluster.raise_replication": joined.defaults.get("cluster.raise_replication", "false"),
         "cluster.initial": "",
         "cluster.join": ",".join(joined.join),
         "cluster.token": joined.token,

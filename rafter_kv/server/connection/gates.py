@@ -26,8 +26,8 @@ from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.version import OWN_CLIENT_NAMES
 
 _LEVEL_POLL_SECONDS: Final = 0.02
-_LEVEL_WAIT_SECONDS: Final = 5.0
-"""A client that has waited this long for a higher feature level does not wait again."""
+_LEVEL_WAIT_SECONDS: Final = 4.0
+"""A client that has waited this long does not wait again. Many give up after 5 s."""
 _CLOSE_SECONDS: Final = 1.0
 """This delay slows down clients that reconnect without a backoff."""
 _ADMINISTRATIVE_GROUPS: Final = ("cluster", "connection", "server")
@@ -129,7 +129,8 @@ class _LevelGate(Gate):
     """A command waits if the cluster is about to have its level, as just after its start."""
 
     def is_active(self, connection: ClientConnection) -> bool:
-        return connection.front_end.feature_level < FEATURE_LEVEL
+        front_end = connection.front_end
+        return front_end.feature_level < FEATURE_LEVEL or front_end.clients.founding_obstacle != ""
 
     def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:
         front_end, deadline = connection.front_end, connection.level_deadline
