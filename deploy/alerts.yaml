@@ -124,6 +124,14 @@ groups:
         annotations:
           summary: An archive has no recent restore point
           runbook: docs/guides/monitoring.md#rafterarchivelate
+      - alert: RafterRestoreUnfinished
+        expr: rafter_restore_unfinished > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: A restore is unfinished, and clients get -LOADING
+          runbook: docs/guides/monitoring.md#rafterrestoreunfinished
       - alert: RafterDrillFailed
         expr: rafter_drill_failed > 0
         for: 0m
