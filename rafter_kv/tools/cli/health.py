@@ -48,8 +48,8 @@ def health(
     """Check the health of the cluster.
 
     Exits with code 1 if a node is down or sick, has an alarm or a wrong clock, a peer port cannot
-    be reached, a group lacks a leader or replica, an archive is late, or the last recorded restore
-    drill failed.
+    be reached, a group lacks a leader or replica, an archive is late, a restore is unfinished, or
+    the last recorded restore drill failed.
     """
     with settings.client() as client:
         status = fetch_status(client)

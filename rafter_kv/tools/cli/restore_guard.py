@@ -76,7 +76,7 @@ class RestoreGuard:
                 with self:
                     fail(
                         f"node {listed(nodes)} does not answer, and could serve an unfinished "
-                        f"restore later. Start or remove it, {_OR_SERVE}"
+                        f"restore later. Start, replace or remove it, {_OR_SERVE}"
                     )
             time.sleep(_PAUSE_SECONDS)
         self._is_marked = True

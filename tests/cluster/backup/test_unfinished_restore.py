@@ -92,6 +92,10 @@ def test_clients_can_only_administer_until_a_restore_is_finished(tmp_path: Path)
                 with pytest.raises(redis.BusyLoadingError):
                     client.execute_command(*line.split())
             assert client.ping()
+            assert client.config_set("requirepass", "secret")
+            with closing(connect(port)) as stranger, pytest.raises(redis.AuthenticationError):
+                stranger.get("a")
+            assert client.config_set("requirepass", "")
             assert client.config_set("timeout", 0)
             assert client.execute_command("ACL", "SETUSER", "operator", "on", ">secret", "+@all")
             assert client.auth("secret", "operator")

@@ -66,7 +66,8 @@ def imported(
 
 def test_keys_are_compared_by_content(node: Cluster, client: Any, tmp_path: Path) -> None:
     assert imported(node, tmp_path, FIRST)[0] == 0
-    same = FIRST | {
+    same: dict[bytes, Value] = {
+        **FIRST,
         b"set": SetData([b"b", b"a"]), b"hash": HashData({b"b": b"2", b"a": b"1"}),
         b"sorted": SortedSetData({b"b": 2.0, b"a": 1.0}), b"json": JsonData(b'{ "a": 1 }'),
     }  # fmt: skip

@@ -99,6 +99,7 @@ def test_a_restore_that_loses_its_archive_says_how_to_resume(
     done = run(server, "restore", str(tmp_path))
     assert done.returncode == 1
     assert b"resume with --continue --to '2023-11-14 22:13:20.002 UTC'\n" in done.stderr
+    assert b"-LOADING: the restore of the data of 2023-11-14 22:13:20.002 UTC" in done.stderr
 
 
 def test_a_damaged_file_is_refused_before_anything_is_written(
