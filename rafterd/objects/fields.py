@@ -9,6 +9,7 @@ from typing import Any, Final, get_args, get_origin
 
 from rafterd.objects.copies import DICTS
 from rafterd.objects.corrections import COUNTER, DEFAULT, ZONE, Comparer, Correction, corrected
+from rafterd.objects.misfits import text_of
 from rafterd.objects.shapes import CODING_ERRORS, Shape, canonical, encode
 
 PART_BYTES: Final = 128 << 10
@@ -42,7 +43,7 @@ class Field:
         try:
             decoded = (self.shape.read if is_lenient else self.shape.decode)(encode(value))
         except CODING_ERRORS as error:
-            raise self._mismatch(error) from None
+            raise self._mismatch(text_of(error)) from None
         if not keeps_kinds:
             return decoded
         return corrected(decoded, Comparer(ZONE, COUNTER, DEFAULT).find(value, decoded))
@@ -69,7 +70,7 @@ class Field:
                     correction = comparer.placed(value, correction)
                 yield packed, correction
         except CODING_ERRORS as error:
-            raise self._mismatch(error) from None
+            raise self._mismatch(text_of(error)) from None
 
     def encoded(self, value: Any) -> Iterator[tuple[Any, bytes]]:
         """Divide a value, and yield each part with its encoding. Raises CODING_ERRORS."""

@@ -35,6 +35,7 @@ from rafterd.objects.copies import Copier
 from rafterd.objects.corrections import ZONE, Comparer, corrected
 from rafterd.objects.defaults import separate_instances
 from rafterd.objects.errors import InvalidArgument, Unsupported
+from rafterd.objects.misfits import text_of
 from rafterd.objects.replies import (
     INVALID,
     NOT_A_CALL,
@@ -146,7 +147,7 @@ class Method(Generic[P, R]):
             packed, decoded = shape.send(values)
             zones = _zones(values, decoded) if shape.has_times and TIMESTAMP.search(packed) else ()
         except CODING_ERRORS as error:
-            text = re.sub(r"`\$\[(\d+)\]", lambda at: f"`{self._names[int(at[1])]}", str(error))
+            text = re.sub(r"`\$\[(\d+)\]", lambda at: f"`{self._names[int(at[1])]}", text_of(error))
             raise InvalidArgument(f"{self.name}(): {text}") from None
         return encode((key, msgspec.Raw(packed), *zones))
 
@@ -178,7 +179,7 @@ class Method(Generic[P, R]):
             except CODING_ERRORS as error:
                 raise GroupError(
                     f"{self.name} was executed, but its result does not match its annotation: "
-                    f"{error}"
+                    f"{text_of(error)}"
                 ) from None
         if status == RAISED:
             raise error_in(payload, self.raises, self.name)

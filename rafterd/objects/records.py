@@ -56,6 +56,25 @@ def field_names(cls: type) -> tuple[str, ...]:
     return tuple(each.name for each in getattr(cls, "__attrs_attrs__", fields))
 
 
+def field_defaults(cls: Any) -> dict[str, Callable[[object], Any] | None]:
+    """Return what makes the default of each field of a record or named tuple, or None.
+
+    Only those of dataclasses and named tuples are known. Each takes an argument, and ignores it.
+    """
+    found: dict[str, Any] = dict.fromkeys(field_names(cls) if is_record(cls) else cls._fields)
+    for name, value in getattr(cls, "_field_defaults", {}).items():
+        found[name] = lambda _, value=value: value
+    for each in dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ():
+        info: Any = each.default if hasattr(each.default, "get_default") else None  # pydantic's
+        if info is not None and not info.is_required():
+            found[each.name] = lambda _, info=info: info.get_default(call_default_factory=True)
+        elif each.default_factory is not dataclasses.MISSING:
+            found[each.name] = lambda _, make=each.default_factory: make()
+        elif info is None and each.default is not dataclasses.MISSING:
+            found[each.name] = lambda _, value=each.default: value
+    return found
+
+
 @per_class
 def slot_names(cls: type) -> tuple[str, ...]:
     """Return the attributes that instances keep outside their `__dict__`."""

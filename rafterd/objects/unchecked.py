@@ -10,7 +10,7 @@ import contextlib
 import functools
 from collections.abc import Callable
 from itertools import cycle
-from typing import Annotated, Any, Final, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Self, TypeVar, get_args, get_origin, get_type_hints
 
 import msgpack
 import msgspec
@@ -51,7 +51,7 @@ class UncheckedDecoder:
             raise
 
     @functools.cached_property
-    def _parts(self) -> tuple[Any, list[UncheckedDecoder]]:
+    def _parts(self) -> tuple[Any, list[Self]]:
         """Its description, and the decoders of its fields, items or alternatives."""
         annotation = bare(self._annotation)
         kind: Any = kinds.type_info(annotation)
@@ -60,7 +60,10 @@ class UncheckedDecoder:
             cls = get_origin(annotation) or annotation
             hints = get_type_hints(cls)
             inner = [_bound(hints.get(each.name, Any), annotation) for each in kind.fields]
-        return kind, [UncheckedDecoder(each, self._hook) for each in inner]
+        return kind, [self._for_part(each) for each in inner]
+
+    def _for_part(self, annotation: Any) -> Self:
+        return type(self)(annotation, self._hook)
 
     def _assemble(self, packed: Any) -> Any:
         kind, parts = self._parts
@@ -92,7 +95,13 @@ class UncheckedDecoder:
             elif is_record(cls):
                 default = default_of(field)
                 values[field.name] = msgspec.UNSET if default is msgspec.NODEFAULT else default
-        return _new_record(cls, values) if is_record(cls) else cls(**values)
+        if not is_record(cls):
+            return cls(**values)
+        made = new_record(cls, values)
+        for name in HOOKS:
+            with contextlib.suppress(Exception):  # it may also set attributes that are not fields
+                getattr(made, name)()
+        return made
 
 
 def _items_of_map(packed: Any) -> list[bytes]:
@@ -127,7 +136,10 @@ def _bound(hint: Any, owner: Any) -> Any:
     return hint[tuple(given.get(each, each) for each in variables)] if variables else hint
 
 
-def _new_record(cls: type, values: dict[str, Any]) -> Any:
+def new_record(cls: type, values: dict[str, Any]) -> Any:
+    """Return a record or a named tuple with these fields, and run none of its code."""
+    if issubclass(cls, tuple):
+        return tuple.__new__(cls, values.values())
     if issubclass(cls, msgspec.Struct):
         made = _without_hook(cls)(**values)
         vars(object)["__class__"].__set__(made, cls)
@@ -135,12 +147,11 @@ def _new_record(cls: type, values: dict[str, Any]) -> Any:
         made = object.__new__(cls)
         for name, each in values.items():
             set_attribute(made, name, each)
-    for name in HOOKS:
-        with contextlib.suppress(Exception):  # it may also set attributes that are not fields
-            getattr(made, name)()
     return made
 
 
 @per_class
 def _without_hook(cls: Any) -> Any:
+    if not hasattr(cls, "__post_init__"):
+        return cls
     return type(cls)(cls.__name__, (cls,), {"__post_init__": lambda _: None})

@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-from pydantic import AfterValidator, BaseModel, SecretStr
+from pydantic import AfterValidator, BaseModel, PlainSerializer, PlainValidator, SecretStr
 
 from rafterd import GroupFailed, NodeClient, NodeConfig, NotExecuted, OutcomeUnknown, SyncNode
 from rafterd.objects import SyncDict, SyncLocks, SyncQueue, command, proxy, query, replicated
 
 HAS_MODELS = os.environ.get("FIRST_LEVEL") != "4"
-HAS_EXACT_MODELS = os.environ.get("FIRST_LEVEL") == "6"
+HAS_EXACT_MODELS = int(os.environ.get("FIRST_LEVEL", "0")) >= 6
 
 
 class Note(BaseModel, extra="forbid"):
@@ -34,16 +34,27 @@ class Login(Note):
     _origin: str = ""
 
 
+class Booking(Login):
+    """Only its own validator and serializer know the type of `seats`."""
+
+    seats: Annotated[
+        range, PlainValidator(lambda n: n if type(n) is range else range(n)), PlainSerializer(len)
+    ]
+
+
 def exchange_models(group, sender):
     """Write models, and check that those of all workers arrive as they were."""
-    login, logins = Login(sender=sender, password="tulip", cents=5), SyncDict(group, Login)
-    login._origin = sender
-    logins.set(f"login/{sender}", login)
-    listing = logins.items("login/")
-    assert not listing.undecodable
-    for each in listing.values():
-        found = each.password.get_secret_value(), each.cents, each._origin
-        assert found == ("tulip", 500, each.sender)
+    kinds = [(Login, {}), (Booking, {"seats": 3})]
+    for cls, more in kinds if os.environ["FIRST_LEVEL"] == "7" else kinds[:1]:
+        login, logins = cls(sender=sender, password="tulip", cents=5, **more), SyncDict(group, cls)
+        login._origin = sender
+        logins.set(f"{cls.__name__}/{sender}", login)
+        listing = logins.items(f"{cls.__name__}/")
+        assert not listing.undecodable
+        for each in listing.values():
+            found = each.password.get_secret_value(), each.cents, each._origin
+            assert found == ("tulip", 500, each.sender)
+            assert not more or each.seats == range(3)
     for each in *listing.values(), *SyncDict(group, Note).items("note/").values():
         assert "text" not in each.model_fields_set
 
@@ -110,10 +121,11 @@ def work(client, prefix, is_over):
             done["added"].append(name)
             values.set(name, count)
             done["set"].append(name)
-            if notes is not None:
-                notes.set(f"note/{prefix}", ledger.sign(Note(sender=prefix)))
+            if HAS_MODELS:
+                note = ledger.sign(Note(sender=prefix))
+            if HAS_EXACT_MODELS:  # 0.5.0 cannot read the models that a dict stores by now
+                notes.set(f"note/{prefix}", note)
                 done["senders"] = [each.sender for each in notes.items("note/").values()]
-            if HAS_EXACT_MODELS:
                 exchange_models(client.group(2), prefix)
             lease = locks.acquire("lock", ttl=1, timeout=3)
             done["tokens"].append(lease.token)

@@ -19,6 +19,8 @@ from tests.cluster.releases import RELEASES, ROOT, packages_of
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
+RELEASE_8 = "de55472807af65c4d3716ca96e1909c9baeda364"
+
 
 def eventually(condition, what):
     def is_met():
@@ -29,10 +31,11 @@ def eventually(condition, what):
     wait_for(is_met, what, 90)
 
 
-def take_back_a_held_upgrade(restart, old, client):
+def take_back_a_held_upgrade(restart, old, client, level):
     for node in 1, 2, 3:
         restart(ROOT, node, hold_upgrade=True)
-    assert all("restart node 1, node 2, node 3" in each.warning for each in client.status())
+    held = [each for each in client.status() if level < 7 or each.group == 2]  # with new rules
+    assert all("restart node 1, node 2, node 3" in each.warning for each in held)
     with pytest.raises(Unsupported, match="hold_upgrade"):
         proxy(DictState2, client.group(2)).skip_to(0)
     for node in 1, 2, 3:
@@ -51,12 +54,13 @@ def take_back_a_held_upgrade(restart, old, client):
         (4, False),
         *(
             pytest.param(*each, marks=pytest.mark.long)
-            for each in [(5, False), (6, False), (6, True)]
+            for each in [(5, False), (6, False), (6, True), (7, True)]
         ),
     ],
 )
 def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is_held):
-    old, port = packages_of(RELEASES[level], tmp_path / "old"), free_ports(3)
+    commit = RELEASE_8 if level == 7 else RELEASES[level]
+    old, port = packages_of(commit, tmp_path / "old"), free_ports(3)
     program = shutil.copy(objects_node.__file__, tmp_path)
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # for short paths
@@ -96,7 +100,7 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is
         workers = [start(old, 1, "old"), start(ROOT, 2, "new")]
         check_progress(1)
         if is_held:
-            take_back_a_held_upgrade(restart, old, clients[1])
+            take_back_a_held_upgrade(restart, old, clients[1], level)
         for node, code in (1, ROOT), (1, old), (1, ROOT), (2, ROOT), (3, ROOT):
             restart(code, node)
 
@@ -118,10 +122,12 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is
             assert {*each["set"]} <= SyncDict(clients[3].group(2), int, timeout=30).items().keys()
             assert {*each["put"]} <= got
             assert each["tokens"] == sorted({*each["tokens"]}) != []
-        if level > 4:  # each worker has read the models of the other release
+        if level > 5:  # each worker has read the models of the other release
             assert [each["senders"] for each in done] == [["new", "old"]] * 2
         assert {*done[0]["tokens"]}.isdisjoint(done[1]["tokens"])
 
+        if level == 7:  # classes have had no new rules since
+            return
         nodes[3].communicate()
         start(old, 3)
         eventually(lambda: clients[3].group(1).status().failure, "the old release stops")

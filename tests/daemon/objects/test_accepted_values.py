@@ -128,7 +128,7 @@ class Order:
         self.total = sum(self.prices)
 
 
-def test_a_record_that_was_edited_after_its_post_init_is_accepted_and_derived_again():
+def test_an_edited_record_is_stored_as_it_is_and_derived_again_in_a_call():
     class Shop:
         @command
         def total(self, order: Order) -> int:
@@ -136,7 +136,8 @@ def test_a_record_that_was_edited_after_its_post_init_is_accepted_and_derived_ag
 
     order, values = Order([1]), Values(Order)
     order.prices.append(2)
-    assert values.unpack(values.pack(order), "key").total == Replica(Shop)(Shop.total, order) == 3
+    assert values.unpack(values.pack(order), "key").total == 1
+    assert Replica(Shop)(Shop.total, order) == 3
 
 
 def test_a_refused_record_hides_no_wrong_type():
