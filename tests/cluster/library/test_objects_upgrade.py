@@ -119,7 +119,8 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is
         assert not any(name.startswith("invalid") for name in found)
         for each in done:
             assert {*each["added"]} <= found
-            assert {*each["set"]} <= SyncDict(clients[3].group(2), int, timeout=30).items().keys()
+            numbers = SyncDict(clients[3].group(2), int, timeout=30, undecodable="skip")
+            assert {*each["set"]} <= numbers.items().keys()
             assert {*each["put"]} <= got
             assert each["tokens"] == sorted({*each["tokens"]}) != []
         if level > 5:  # each worker has read the models of the other release
