@@ -95,6 +95,11 @@ def test_users_from_the_acl_file_log_in_with_their_permissions(tmp_path: Path) -
         assert app.set("app:1", "a")
         with pytest.raises(redis.exceptions.NoPermissionError):
             app.get("other:1")
+        reset = example("users", "rafterd reset-default-user")
+        reset = reset.replace("/var/lib/rafterd/data", str(cluster[1].data_directory))
+        printed = run_shell(reset, tmp_path).split()[0]
+        with redis.Redis(port=cluster[1].client_port, password=printed) as default:
+            assert default.get("app:1") == b"a"
 
 
 @needs_redis_cli
