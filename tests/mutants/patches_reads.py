@@ -99,7 +99,7 @@ MUTANTS = (
         "a read finds a key expired while a renewal with an earlier timestamp is in flight",
         (
             Change(
-                "rafterd.kv_service.leader.read_barrier:ReadBarrier._must_wait",
+                "rafterd.kv_service.leader.read_barrier:ReadBarrier._meets_expiration",
                 "request.admitted_ms <= final_ms",
                 "True",
             ),

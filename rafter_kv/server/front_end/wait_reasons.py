@@ -75,6 +75,7 @@ BUSY_REPLIES: Final[dict[str, WaitReason]] = {
     "too many groups are being moved": WaitReason.REQUEST_LIMIT,
     "The group has too many client sessions": WaitReason.REQUEST_LIMIT,
     "Too many changes wait for the feed": WaitReason.FEED_BACKLOG,
+    "There is no memory for more unread entries": WaitReason.FEED_BACKLOG,
 }
 """How the text of each -BUSY reply begins. Programs match these texts, so they stay as they are."""
 

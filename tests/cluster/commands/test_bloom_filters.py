@@ -205,6 +205,9 @@ def test_filters_stop_an_import_before_its_first_write_while_the_upgrade_is_held
     held = Cluster(tmp_path / "cluster", 1, groups=1)
     with ExitStack() as stack:
         stack.callback(held.stop)
+        held[1].start(packages=packages_of(RELEASES[6], tmp_path / "old"))
+        wait_for(lambda: held[1].has_all_commands(6), "the release has its level", 60)
+        assert held[1].terminate() == 0
         held[1].start({"RAFTERD_HOLD_UPGRADE": "true"})
         held[1].wait_ready()
         wait_for(lambda: held[1].has_all_commands(6))

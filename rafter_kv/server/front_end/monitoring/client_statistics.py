@@ -37,6 +37,7 @@ ERROR_CODES: Final = frozenset((
     "MISCONF", "NOAUTH", "NOGROUP", "NOIMAGE", "NOLOG", "NOPERM", "NOPROTO", "NOSCRIPT",
     "NOSNAPSHOT", "NOTBUSY", "OOM", "READONLY", "TIMEOUT", "TRYAGAIN", "UNBLOCKED", "UNKILLABLE",
     "WRONGPASS", "WRONGTYPE", "IOERR", "NOMASTERLINK", "NOQUORUM", "NOARCHIVE", "LEASED", "NOLEASE",
+    "DENIED", "LOADING", "RESTORING",
 ))  # fmt: skip
 """The server's own error codes. Only these become metric labels and INFO fields."""
 OTHER_ERROR: Final = "OTHER"
