@@ -25,7 +25,7 @@ x-settings: &settings
   RAFTERD_PEER__TLS_CERTIFICATE: /tls/peer/node-1.crt
   RAFTERD_PEER__TLS_KEY: /tls/peer/node-1.key
   # Clients need the password, but no TLS: their ports are published on loopback only.
-  RAFTERD_CLIENT__INSECURE: "true"
+  RAFTERD_CLIENT__PLAINTEXT: "true"
   RAFTERD_CLIENT__REQUIREPASS: ${RAFTER_PASSWORD:?choose a password}
   RAFTERCLI_PASSWORD: ${RAFTER_PASSWORD:?choose a password}
 

@@ -180,18 +180,24 @@ def _check_tls(config: Config) -> Iterator[Problem]:
 
 
 def _check_exposure(config: Config) -> Iterator[Problem]:
-    for key, section in (("peer", config.peer), ("client", config.client)):
-        if not (section.address.is_loopback or section.has_tls or section.insecure):
-            yield Problem(
-                f"{key}.listen",
-                f"a loopback address, unless {key}.tls_certificate and {key}.tls_key are set, or "
-                f"{key}.insecure = true: without TLS anyone who reaches this port can read and "
-                "change all data; set it only on a network that you trust",
-            )
+    peer, client = config.peer, config.client
+    if not (peer.address.is_loopback or peer.has_tls or peer.insecure):
+        yield Problem(
+            "peer.listen",
+            "a loopback address, unless peer.tls_certificate and peer.tls_key are set, or "
+            "peer.insecure = true: without TLS anyone who reaches this port can read and "
+            "change all data; set it only on a network that you trust",
+        )
+    if not (client.address.is_loopback or client.has_tls or client.plaintext or client.insecure):
+        yield Problem(
+            "client.listen",
+            "a loopback address, unless client.tls_certificate and client.tls_key are set. On a "
+            "network that you trust, set client.plaintext = true and a password, or "
+            "client.insecure = true to admit anyone who reaches this port",
+        )
     cluster = config.cluster
     listed = config.nodes if cluster.initial or cluster.token or cluster.pods else {}
     own = listed.get(config.node.id, config.peer.address)
-    client = config.client
     if client.address.is_wildcard and not client.announce_host and own.is_wildcard:
         allowed = f"the host to advertise, since client.listen = {client.listen} is a wildcard"
         yield Problem("client.announce_host", allowed)

@@ -169,6 +169,9 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     listen: Annotated[str, ADDRESS, Flag("--client-listen", "HOST:PORT")] = "127.0.0.1:7379"
     """Listen address for clients. Shard i also listens on port + 1 + i, for cluster clients.
     Clients that are not on loopback need a password or a certificate, unless `insecure` is set."""
+    plaintext: Annotated[bool, Since(8)] = False
+    """Allow a non-loopback listener without TLS. Remote clients still need a password, which then
+    crosses the network unencrypted, as their data does."""
     insecure: Annotated[bool, Flag("--insecure")] = False
     """Allow a non-loopback listener without TLS, and remote clients while no password is set. Use
     it only on a trusted network."""

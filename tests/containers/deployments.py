@@ -314,7 +314,11 @@ def test_an_empty_majority_waits_for_the_recovery_of_the_last_volume(network: Ne
 
 def test_the_image_runs_a_compiled_single_node(network: Network) -> None:
     config = network.image.config
-    command = [*config["Entrypoint"], "--peer-listen=127.0.0.1:17379", "--set=client.insecure=true"]
+    command = [
+        *config["Entrypoint"],
+        "--peer-listen=127.0.0.1:17379",
+        "--set=client.plaintext=true",
+    ]
     command += ["--set=client.announce_host=127.0.0.1"]
     password = {"RAFTERD_CLIENT__REQUIREPASS": "secret", "RAFTERCLI_PASSWORD": "secret"}
     mounts = {"/data": network.volume("data", 10001, 10001)}

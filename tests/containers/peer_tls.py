@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import subprocess
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -132,8 +131,14 @@ def test_jobs_get_no_certificate_of_the_peers() -> None:
     assert "RAFTERCLI_CACERT" not in variables_of(objects)
 
 
-def test_a_pod_without_client_tls_does_not_start_with_an_empty_password() -> None:
-    command, empty = container_of(render(*REQUIRED))["command"], {"RAFTERD_CLIENT__REQUIREPASS": ""}
-    done = subprocess.run(command, env=empty, capture_output=True, text=True, timeout=60)
-    assert done.returncode
-    assert "the password in the Secret is empty" in done.stderr
+def test_by_default_nothing_is_insecure_even_if_the_password_is_removed() -> None:
+    variables = variables_of(render(*REQUIRED))
+    assert [name for name in variables if "INSECURE" in name] == []
+    settings = {"client.listen": "10.1.2.3:7379"}
+    plain = {name: text for name, text in variables.items() if name.endswith("PLAINTEXT")}
+    assert load_config(environment=plain, overrides=settings).config.client.is_protected
+
+
+def test_an_insecure_release_has_no_setting_that_the_previous_image_lacks() -> None:
+    variables = variables_of(render(*REQUIRED, INSECURE, "config.client.insecure=true"))
+    assert "RAFTERD_CLIENT__PLAINTEXT" not in variables

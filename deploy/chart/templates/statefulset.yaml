@@ -3,8 +3,7 @@
 {{- $generatesTls := include "rafter.generatesTls" . }}
 {{- $tlsSecret := $generatesTls | empty | ternary .Values.tls.existingSecret (print $name "-peer-tls") }}
 {{- $labels := include "rafter.selector" . | fromYaml }}
-{{- /* A client port without TLS needs this setting, even with a password. */}}
-{{- $client := dict "insecure" true }}
+{{- $client := hasKey (.Values.config.client | default dict) "insecure" | ternary dict (dict "plaintext" true) }}
 {{- $peer := dict }}
 {{- if $generatesTls }}
 {{- $peer = dict "tls_certificate" "/tls/tls.crt" "tls_key" "/tls/tls.key" "tls_ca" "/tls/ca.crt" }}
@@ -123,12 +122,7 @@ spec:
           {{- if .Values.maintenance }}
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           {{- else }}
-          {{- if or .Values.tls.existingSecret (hasKey (.Values.config.client | default dict) "insecure") }}
           command: [rafterd]
-          {{- else }}
-          # Without TLS, only the password protects the client ports.
-          command: [sh, -c, ': "${RAFTERD_CLIENT__REQUIREPASS:?the password in the Secret is empty}"; exec rafterd']
-          {{- end }}
           {{- if $waitSeconds }}
           # With Parallel, an update deletes a pod even while a lower one is not ready.
           lifecycle:

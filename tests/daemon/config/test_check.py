@@ -138,6 +138,7 @@ def test_a_client_listener_beyond_loopback_has_tls_or_must_be_called_insecure(li
     found = complaints(client__listen=listen)
     assert "or client.insecure = true" in found["client.listen"]
     accepted(client__listen=listen, client__insecure="true")
+    accepted(client__listen=listen, client__plaintext="true")
     accepted(client__listen=listen, client__tls_certificate="crt", client__tls_key="key")
 
 

@@ -110,4 +110,5 @@ def test_the_password_of_the_sentinel_port_admits_remote_clients_only_there(tmp_
 
 def test_only_the_certificates_of_clients_count_as_protection() -> None:
     assert ClientSection(tls_certificate="a", tls_key="b").is_protected
+    assert ClientSection(plaintext=True).is_protected
     assert not ClientSection(tls_certificate="a", tls_key="b", tls_ca="c").is_protected
