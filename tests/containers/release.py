@@ -11,6 +11,7 @@ from typing import Any
 import yaml
 
 from tests.containers.runtime import Container, Network, Spec, run
+from tests.support.tools import need_tool
 from tests.support.waiting import wait_for
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -23,8 +24,9 @@ def render(*values: str | Path) -> dict[str, Any]:
     """Lint the chart with assignments or files of values, and return its objects by kind/name."""
     options = [str(DEPLOY / "chart"), "--namespace=shop"]
     options += [f"--{'values' if isinstance(each, Path) else 'set'}={each}" for each in values]
-    objects = yaml.safe_load_all(run("helm", "template", "rafter", *options))
-    run("helm", "lint", "--strict", *options)
+    helm = need_tool("helm")
+    objects = yaml.safe_load_all(run(helm, "template", "rafter", *options))
+    run(helm, "lint", "--strict", *options)
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}
 
 

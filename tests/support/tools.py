@@ -7,15 +7,16 @@ import pytest
 
 CURRENT_SERVERS = ("redis-server", "valkey-server")
 _CONDA = Path(__file__).parents[2] / "build" / "conda"
+_PACKAGES = {"weed": "seaweedfs", "helm": "kubernetes-helm"}
 
 
 def find_tool(name: str) -> str | None:
-    """Return the path of `weed`, or of a program of current Redis or Valkey; None if it is missing.
+    """Return the path of `weed`, `helm`, or a program of current Redis or Valkey, or None.
 
     Redis and Valkey on the PATH do not count: their versions may be old.
     """
-    if name == "weed":
-        return shutil.which(name, path=_CONDA / "seaweedfs" / "bin") or shutil.which(name)
+    if name in _PACKAGES:
+        return shutil.which(name, path=_CONDA / _PACKAGES[name] / "bin") or shutil.which(name)
     return shutil.which(name, path=_CONDA / name.partition("-")[0] / "bin")
 
 

@@ -1,4 +1,4 @@
-"""The certificate that the chart generates for its pods. These tests need Helm, and no image."""
+"""What protects the pods of the chart by default. These tests need Helm, and no image."""
 
 import contextlib
 import json
@@ -15,6 +15,9 @@ from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
 from tests.containers.release import DEPLOY, REQUIRED, render, unpack_secret
 from tests.containers.runtime import run
+from tests.support.tools import need_tool
+
+pytestmark = pytest.mark.slow
 
 SECRET, PODS = "Secret/rafter-peer-tls", "StatefulSet/rafter"
 INSECURE = "config.peer.insecure=true"
@@ -76,7 +79,8 @@ def upgrade(installed: dict[str, Any], directory: Path, *values: str) -> dict[st
     """Render the chart against a cluster that has these objects."""
     with kubernetes_with(installed) as url:
         text = run(
-            "env", f"KUBECACHEDIR={directory}", "helm", "template", "rafter", DEPLOY / "chart",
+            "env", f"KUBECACHEDIR={directory}", need_tool("helm"),
+            "template", "rafter", DEPLOY / "chart",
             "--namespace=shop", "--is-upgrade", "--dry-run=server", "--disable-openapi-validation",
             "--kubeconfig=/dev/null", f"--kube-apiserver={url}",
             *(f"--set={each}" for each in (*REQUIRED, "networkPolicy=false", *values)),
