@@ -96,7 +96,14 @@ class Integrity:
         return gossip.digests.get(group, (0, 0))[0] < gossip.results[group][0]
 
     def is_outvoted(self, replica: Replica) -> bool:
-        """Tell whether calls had other outcomes here than on a majority of the voters."""
+        """Tell whether calls had other outcomes here than on a majority of the voters.
+
+        That does not count while a leader repairs this replica, since the repair makes a majority.
+        """
+        gossip = self._gossip
+        leader = gossip.reports(replica.group).get(gossip.leader(replica.group))
+        if leader and replica.node.node_id in leader.repairing:
+            return False
         sets = self.compare_results(replica)
         if len(sets) > 1 and self.may_differ[replica.group]:
             _, equal, missing = self.compare(replica)  # only the states can tell

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
@@ -56,7 +56,10 @@ class Repairs:
                 continue
             own_id, leader = replica.node.node_id, gossip.reports(group).get(gossip.leader(group))
             if replica.is_leader and runtime.loop.time() >= self._rest_until.get(group, 0.0):
-                if any(self._can_spare(replica, each) for each in self._verdict(replica)[1]):
+                wrong = self._verdict(replica)[1]
+                if any(
+                    self._can_spare(replica, one) or self._is_pair(replica, one) for one in wrong
+                ):
                     self._start(group, self._lead(replica))
             elif leader and leader.condemned == own_id != self._obeyed.get(group):
                 self._obeyed[group] = own_id
@@ -94,14 +97,20 @@ class Repairs:
                 await group.transfer(min({*right} & {*replica.voters}))
                 return
             await group.snapshot(timeout=REST_SECONDS)
-        for each in wrong:
-            while self._must_repair(replica) and not self._can_spare(replica, each):
-                await runtime.next_look()
-            if self._must_repair(replica) and await self._condemn(replica, each):
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(REST_SECONDS):
-                        await self._wait_replaced(replica, each)
+        with self._reporting(self._gossip.repairing, group.number, tuple(wrong)):
+            for each in wrong:
+                demoted = each if self._is_pair(replica, each) else 0
+                with runtime.settler.demoting(group.number, demoted):
+                    await self._replace(replica, each)
         await group.check()
+
+    async def _replace(self, replica: Replica, other: int) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(REST_SECONDS):
+                while self._must_repair(replica) and not self._can_spare(replica, other):
+                    await self._runtime.next_look()
+                if self._must_repair(replica) and await self._condemn(replica, other):
+                    await self._wait_replaced(replica, other)
 
     def _verdict(self, replica: Replica) -> tuple[list[int], list[int]]:
         """Return the nodes whose state counts, and the IDs of the replicas with another."""
@@ -122,21 +131,31 @@ class Repairs:
         halves = replica.node.membership.halves
         return all(2 * len(running.intersection(half)) > len(half) for half in halves)
 
+    def _is_pair(self, replica: Replica, other: int) -> bool:
+        """Tell whether a running replica is the only other voter, so it must give up its vote."""
+        voters = {*replica.node.membership.all_voters}
+        return voters == {replica.node.node_id, other} and other in self._running(replica)
+
     async def _condemn(self, replica: Replica, other: int) -> bool:
         """Ask for a replica to be rebuilt, and return whether it has stopped."""
-        gossip, loop, group = self._gossip, self._runtime.loop, replica.group
+        loop = self._runtime.loop
         end_seconds = loop.time() + ANSWER_SECONDS
-        gossip.condemned[group] = other
-        gossip.announce([group])
-        try:
+        with self._reporting(self._gossip.condemned, replica.group, other):
             while self._must_repair(replica) and loop.time() < end_seconds:
                 if other not in self._running(replica):
                     return True
                 await self._runtime.next_look()
-            return False
+        return False
+
+    @contextlib.contextmanager
+    def _reporting(self, field: dict[int, Any], group: int, value: object) -> Iterator[None]:
+        field[group] = value
+        self._gossip.announce([group])
+        try:
+            yield
         finally:
-            del gossip.condemned[group]
-            gossip.announce([group])
+            del field[group]
+            self._gossip.announce([group])
 
     async def _wait_replaced(self, replica: Replica, other: int) -> None:
         while self._must_repair(replica) and other in replica.node.membership.nodes:

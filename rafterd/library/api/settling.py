@@ -7,6 +7,7 @@ leader continues a change.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
@@ -39,10 +40,22 @@ class Settler:
         self._submit = submit
         self._unsettled: set[int] = set()
         self._logging_members: set[int] = set()
+        self._demoted: dict[int, int] = {}
 
     def add(self, group: int) -> None:
         """Watch a group until it needs no change, or another node leads it."""
         self._unsettled.add(group)
+
+    @contextlib.contextmanager
+    def demoting(self, group: int, member: int) -> Iterator[None]:
+        """Make a voter a learner meanwhile. It is not stored, so any later leader undoes it."""
+        self._demoted[group] = member
+        self.add(group)
+        try:
+            yield
+        finally:
+            del self._demoted[group]
+            self.add(group)
 
     def poll(self) -> None:
         """Take the next step in each group that needs one. Call it several times a second."""
@@ -78,6 +91,9 @@ class Settler:
         if view is None:
             self.add(group)
             return
+        demoted = self._demoted.get(group, 0)
+        if demoted in view.members.nodes and roles.get(node_of(demoted)) == VOTER:
+            roles = {**roles, node_of(demoted): LEARNER}
         unapproved = [*filter(self._gossip.has_other_disk, running)]
         for node, role in roles.items():
             if role == LEARNER and node not in replica.members:

@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from rafterd import GroupFailed
+from rafterd import GroupFailed, ReplicasDiffer
 from rafterd.library.api import held_replies, session_machine
 from rafterd.objects import ObjectMachine, command, proxy, query, replicated, same_as, undo
 from rafterd.objects.hashes import hash_of
@@ -179,11 +179,17 @@ async def test_only_the_replica_that_alone_raises_stops_and_the_right_program_he
 
 @pytest.mark.slow
 @with_nodes
-async def test_other_outcomes_without_a_majority_are_reported(nodes):
+async def test_other_outcomes_without_a_majority_are_reported_and_repaired(nodes):
     groups = await asyncio.gather(*(start(nodes, till_with(70 * n), n, (1, 2)) for n in (1, 2)))
+    streams = [nodes[node].events() for node in (1, 2)]
     with contextlib.suppress(ValueError):
         await till(groups[0]).pay(100)
-    await until(lambda: all(each.status().warning for each in groups))
+    async with asyncio.timeout(30):
+        for events in streams:
+            await anext(each async for each in events if isinstance(each, ReplicasDiffer))
+    await until(lambda: not any(each.status().warning for each in groups))
+    await until(lambda: all(each.members.voters == (1, 2) for each in groups))
+    assert (await groups[0].check()).equal == [[1, 2]]
     assert not any(each.status().failure for each in groups)
 
 
