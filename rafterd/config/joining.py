@@ -17,6 +17,8 @@ from xxhash import xxh32_digest
 
 NEW_CLUSTER_FILE = "new-cluster"
 """Marks the data directory of a sole initial member, until its cluster is established."""
+FOUNDING_POD_FILE = "founding-pod"
+"""Marks the data directory of a pod of a new cluster, until that has all its pods."""
 TOKEN_FORMAT = 1
 _CHECKSUM_BYTES = 4
 

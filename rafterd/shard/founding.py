@@ -6,9 +6,11 @@ and that may be the one that is slow to start. So a new cluster waits for all it
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.replica_placement.quorum_risks import listed
@@ -16,6 +18,7 @@ from rafter_transport.exchanger import Exchanger
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.places import Places
+from rafterd.config.joining import FOUNDING_POD_FILE
 from rafterd.config.schema import REPLICATION_DEFAULT
 from rafterd.counters import Counter
 from rafterd.shard.growth import CALL_SECONDS
@@ -41,7 +44,8 @@ class Founding:
         self._published: str | None = None
         self._logged = ""
         self._calls_end_seconds: float | None = None
-        self._are_pods_complete = self.boot.config.cluster.pods < 2
+        self._mark = Path(self.boot.config.node.data_dir, FOUNDING_POD_FILE)
+        self._are_pods_complete = not (self.boot.config.cluster.pods and self._mark.exists())
         self._has_awaited_pods = False
 
     def may_vote(self) -> bool:
@@ -95,7 +99,7 @@ class Founding:
     def _pods_obstacle(self) -> str:
         """Pod 0 creates the cluster alone. Until the others have replicas, it has the only one.
 
-        The map gets a replication factor once all pods have joined, so scaling up holds nobody.
+        Only a pod with `FOUNDING_POD_FILE` waits, so scaling up holds nobody.
         """
         if self._are_pods_complete:
             return ""
@@ -113,8 +117,12 @@ class Founding:
             if absent := self._absent_pods(known):
                 return f"A new cluster needs all its pods: waiting for pod {listed(absent)}"
             is_copying = cluster.raise_replication and cluster.pods >= REPLICATION_DEFAULT
-        self._are_pods_complete = not is_copying
-        return "A new cluster needs its replicas: the pods are creating them" if is_copying else ""
+        if is_copying:
+            return "A new cluster needs its replicas: the pods are creating them"
+        self._are_pods_complete = True
+        with contextlib.suppress(OSError):  # another shard was first
+            self._mark.unlink()
+        return ""
 
     def _absent_pods(self, known: Publication) -> list[int]:
         """Return the pods that have never connected. In a new cluster, pod N is node N + 1."""

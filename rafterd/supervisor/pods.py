@@ -31,6 +31,7 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd import logs
 from rafterd.config.check import listening_ports
+from rafterd.config.joining import FOUNDING_POD_FILE
 from rafterd.config.loading import Joined
 from rafterd.config.schema import Config
 from rafterd.multiraft.address import Address
@@ -71,14 +72,18 @@ class EmptyPod:
         self._ordinal = int(name[2])
         count = max(config.cluster.pods, self._ordinal)
         self._others = [f"{name[1]}{n}{name[3]}" for n in range(count) if n != self._ordinal]
+        self.is_cluster_new = True
+        """Whether the cluster that `attempt` has found still waits for its first pods."""
 
     def attempt(self) -> Joined | None:
         """Return an invitation, or None if this pod is to create the cluster. Raises NotYet."""
         reasons = []
         for host in self._others:
             try:
-                status, body = _readiness(Address(host, self._config.http.port))
+                address = Address(host, self._config.http.port)
+                status, body = _readiness(address, f"?exclude={FOUNDING_CHECK}")
                 if status == HTTPStatus.OK:
+                    self.is_cluster_new = f"[-]{FOUNDING_CHECK} ".encode() in _readiness(address)[1]
                     return self._join_through(host)
                 if body != EMPTY.format(host).encode():
                     reasons.append(f"{host} is not ready")
@@ -86,6 +91,7 @@ class EmptyPod:
                 reasons.append(f"{host}: {error}")
         if reasons or self._ordinal:
             raise NotYet("; ".join(reasons) or f"{self._others[0]} has not created the cluster")
+        self.is_cluster_new = True
         return None
 
     def _join_through(self, host: str) -> Joined:
@@ -132,6 +138,8 @@ def wait_for_cluster(config: Config, environment: Mapping[str, str]) -> None:
                     logged = str(reason)
                     logger.info(LogEvent("empty pod waits", reason=logged))
             time.sleep(RETRY_SECONDS)
+        if pod.is_cluster_new:
+            (directory / FOUNDING_POD_FILE).touch(0o600)
         if joined is None:
             logger.info(LogEvent("all pods are empty, creating a cluster"))
         else:
@@ -166,8 +174,8 @@ def answering_probes(config: Config) -> Iterator[None]:
         thread.join()
 
 
-def _readiness(address: Address) -> tuple[int, bytes]:
+def _readiness(address: Address, query: str = "") -> tuple[int, bytes]:
     with contextlib.closing(HTTPConnection(*address, timeout=PROBE_SECONDS)) as connection:
-        connection.request("GET", f"/readyz?exclude={FOUNDING_CHECK}")
+        connection.request("GET", f"/readyz{query}")
         with connection.getresponse() as response:
             return response.status, response.read(1024)

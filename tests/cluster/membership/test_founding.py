@@ -145,6 +145,22 @@ def test_pods_acknowledge_no_write_before_all_have_a_replica(pods: list[Node]) -
     first.wait_ready()
 
 
+def test_a_cluster_of_one_pod_serves_while_it_grows(pods: list[Node]) -> None:
+    first, second, _ = pods
+    first.start(arguments=["--set", "cluster.pods=1"])
+    first.wait_ready()
+    with client_of(first) as client:
+        client.set("lock", "ann")
+    first.kill()
+
+    # It is scaled to three pods, of which the last does not start.
+    first.start()
+    first.wait_ready()
+    second.start()
+    with redis.Redis("127.0.0.2", second.client_port, retry=NO_RETRY) as client:
+        assert wait_for(lambda: value_of(client, "lock"), "the new pod serves") == b"ann"
+
+
 def value_of(client: redis.Redis, key: str) -> object:
     try:
         return client.get(key)

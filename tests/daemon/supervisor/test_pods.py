@@ -50,7 +50,7 @@ class Others:
         self.requests.append(b" ".join(words[-2:]))
         return reply
 
-    def readiness(self, address: tuple[str, int]) -> tuple[int, bytes]:
+    def readiness(self, address: tuple[str, int], _query: str = "") -> tuple[int, bytes]:
         if answer := self.answers.get(int(address[0][3])):
             return answer
         raise socket.gaierror("unknown name")
