@@ -31,8 +31,13 @@ class Timekeeper:
         self._host.times.groups_epoch_ms = min(
             (time.epoch_ms() for time in times if time.is_current), default=None
         )
+        self._host.times.log_epoch_ms = max(
+            (time.epoch_ms() - time.ahead_ms for time in times if time.is_current), default=None
+        )
         clock = self._host.clock
-        clock.log_epoch_ms = max((time.log_epoch_ms() for time in times), default=clock.epoch_ms)
+        clock.log_epoch_ms = max(
+            (time.log_epoch_ms() for time in times), default=-clock.elapsed_ms()
+        )
         self._counters[Counter.GROUP_TIME_OFFSET_MS] = max(
             (abs(time.ahead_ms) for time in times), default=0
         )

@@ -36,7 +36,7 @@ from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config
 
 SAMPLES: list[tuple[AdminMessage, str]] = [
-    (Time(unix_ms=1700000000000, group_ms=7), "93a474696d65cf0000018bcfe5680007"),
+    (Time(unix_ms=1700000000000, group_ms=7, log_ms=8), "94a474696d65cf0000018bcfe568000708"),
     (
         RunMark(
             node=2, incarnation=9223372036854775813, number=3, token=18446744073709551615, steps=7

@@ -168,3 +168,19 @@ def test_of_two_nodes_the_clock_that_fits_the_log_counts(error, restarted, caplo
         cluster.nodes[3].clock.jump(-error)
         let_pass(cluster, 2.0)
         assert cluster.nodes[3]._shared.get(0, Counter.CLOCK_ERROR_MS) == 0
+
+
+@pytest.mark.parametrize("restarted", [2, 3])
+def test_an_idle_log_and_a_shard_without_groups_favor_no_slow_clock(restarted):
+    with scripted(shards=2) as cluster:
+        lock = Lock(cluster)
+        kill(cluster, cluster.nodes[1])
+        cluster.nodes[3].clock.jump(-20.0)
+        let_pass(cluster, BELIEVED)
+        restart(cluster, [cluster.nodes[restarted]])
+        let_pass(cluster, 9.0)
+        lock.check()
+        for node, error_ms in ((2, 0), (3, 20_000)):
+            shared = cluster.nodes[node]._shared
+            errors = [shared.get(shard, Counter.CLOCK_ERROR_MS) for shard in (0, 1)]
+            assert errors == pytest.approx([error_ms, error_ms], abs=1000)

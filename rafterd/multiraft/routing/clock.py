@@ -45,6 +45,7 @@ class Clock:
     __slots__ = (
         "_elapsed_seconds",
         "_group_times",
+        "_log_times",
         "_others",
         "_own",
         "_polled_epoch_ms",
@@ -66,11 +67,13 @@ class Clock:
         self.shown_epoch_ms = self.epoch_ms
         """The same, if jumps counted at once."""
         self.log_epoch_ms = -elapsed_ms
-        """The epoch of the wall-clock time according to the logs. The owner keeps it current."""
+        """The epoch of the wall-clock time by this shard's logs. The owner keeps it current."""
         self._own = _WallClock(self.epoch_ms, elapsed_ms)
         self._others: dict[int, _WallClock] = {}
         # By node and shard: the epoch of its groups' time, and when it was reported.
         self._group_times: dict[tuple[int, int], tuple[int, int]] = {}
+        # The same for the wall-clock time according to its groups.
+        self._log_times: dict[tuple[int, int], tuple[int, int]] = {}
 
     def elapsed_ms(self) -> int:
         """Return the monotonic time."""
@@ -119,7 +122,9 @@ class Clock:
         """Return the median, or the first epoch, which is this node's, if that is near it."""
         own_ms, ordered = epochs_ms[0], sorted(epochs_ms)
         low_ms, high_ms = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
-        middle_ms = low_ms if self.log_epoch_ms - low_ms <= high_ms - self.log_epoch_ms else high_ms
+        # After a restart, the log of an idle group is behind. Shards that ran on know better.
+        log_ms = max([self.log_epoch_ms, *self._recent_ms(self._log_times)])
+        middle_ms = low_ms if log_ms - low_ms <= high_ms - log_ms else high_ms
         return own_ms if abs(own_ms - middle_ms) <= LEAP_MILLISECONDS_MIN else middle_ms
 
     def hear_group_time(self, node: int, shard: int, time_ms: int) -> None:
@@ -130,7 +135,15 @@ class Clock:
         else:
             self._group_times.pop((node, shard), None)
 
+    def hear_log_time(self, node: int, shard: int, time_ms: int) -> None:
+        """Record the wall-clock time according to the groups of a shard; 0 if it has none."""
+        elapsed_ms = self.elapsed_ms()
+        self._log_times[node, shard] = time_ms - elapsed_ms, elapsed_ms
+
     def group_epochs_ms(self) -> list[int]:
         """Return the epochs that shards have reported to `hear_group_time` in the last minute."""
+        return self._recent_ms(self._group_times)
+
+    def _recent_ms(self, reports: dict[tuple[int, int], tuple[int, int]]) -> list[int]:
         since_ms = self.elapsed_ms() - BELIEVED_MILLISECONDS
-        return [epoch_ms for epoch_ms, at_ms in self._group_times.values() if at_ms >= since_ms]
+        return [epoch_ms for epoch_ms, at_ms in reports.values() if at_ms >= since_ms]

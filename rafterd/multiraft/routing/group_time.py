@@ -151,8 +151,7 @@ class GroupTime:
 
     def log_epoch_ms(self) -> int:
         """Return the epoch of the wall-clock time, according to the group's time and its log."""
-        epoch_ms = max([self._by_log_ms(), *self._clock.group_epochs_ms()])
-        return epoch_ms - self._machine.clock_offset.ahead_ms
+        return self._by_log_ms() - self._machine.clock_offset.ahead_ms
 
     def _by_log_ms(self) -> int:
         return max(self._epoch_ms, self._machine.timestamp_ms - self._clock.elapsed_ms())

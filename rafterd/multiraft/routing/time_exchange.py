@@ -11,6 +11,8 @@ class Time(AdminMessage, tag="time"):
     unix_ms: int
     group_ms: int = 0
     """The earliest time among the sender's groups; 0 if that is `unix_ms`, to the second."""
+    log_ms: int = 0
+    """The wall-clock time according to the sender's groups; 0 if it has none."""
 
 
 class TimeExchange:
@@ -24,6 +26,8 @@ class TimeExchange:
         self._shards: set[tuple[int, int]] = set()
         self.groups_epoch_ms: int | None = None
         """The epoch of the earliest time among this shard's groups, if the owner reports it."""
+        self.log_epoch_ms: int | None = None
+        """The epoch of the wall-clock time according to these groups."""
         self.handlers: Handlers = {Time: self._on_time}
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
@@ -43,11 +47,17 @@ class TimeExchange:
 
     def _now(self) -> Time:
         wall_ms = group_ms = self._clock.wall_ms()
+        elapsed_ms = self._clock.elapsed_ms()
         if self.groups_epoch_ms is not None:
-            group_ms = self.groups_epoch_ms + self._clock.elapsed_ms()
-        return Time(wall_ms, group_ms if abs(group_ms - wall_ms) > LEAP_MILLISECONDS_MIN else 0)
+            group_ms = self.groups_epoch_ms + elapsed_ms
+        return Time(
+            wall_ms,
+            group_ms if abs(group_ms - wall_ms) > LEAP_MILLISECONDS_MIN else 0,
+            0 if self.log_epoch_ms is None else self.log_epoch_ms + elapsed_ms,
+        )
 
     def _on_time(self, node: int, shard: int, time: Time) -> None:
         self._clock.hear_group_time(node, shard, time.group_ms)
+        self._clock.hear_log_time(node, shard, time.log_ms)
         if node != self._node:
             self._clock.hear(node, time.unix_ms)

@@ -34,7 +34,7 @@ class Node:
 def test_the_time_is_sent_on_connect_and_periodically() -> None:
     node = Node(1)
     node.exchange.link_changed(2, 0, is_up=True)
-    expected = [(2, 0, ["time", NOON + node.hands.elapsed, 0])]
+    expected = [(2, 0, ["time", NOON + node.hands.elapsed, 0, 0])]
     assert node.taken() == expected
     node.exchange.send_time()
     assert node.taken() == expected
