@@ -78,6 +78,15 @@ def test_a_disabled_default_user_stays_so_when_its_line_leaves_the_files(later: 
     assert start(document, 0, later)[b"default"] == b"user default off #%b -@all" % later.password
 
 
+@pytest.mark.parametrize("state", [b"on", b"off"])
+def test_a_forgotten_password_stays_although_the_default_line_has_none(state: bytes) -> None:
+    acl = {b"default": b"user default %b ~* +@all" % state}
+    document = founded(NodeFiles(FIRST.password, acl))
+    users = {b"default": b"user default on #%b ~* +@all" % FIRST.password}
+    document.change_users(users, {})
+    assert start(document, 0, NodeFiles(acl=acl)) == users
+
+
 def test_a_reset_takes_effect_once() -> None:
     document, files = founded(FIRST), NodeFiles(FIRST.password, reset=digest_of(b"new"))
     disabled = {b"default": b"user default off -@all"}
