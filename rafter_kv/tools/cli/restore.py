@@ -144,6 +144,8 @@ def restore(
         to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
         to += f" {printable(name)}" * (name != given)
         with guard:
+            if not (goes_on or replace):
+                _refuse_keys(connect)  # again, since clients could write until now
             _run(restoring, name, size_bytes, f"--{'replace' if replace else 'continue'}{to}")
             _take_users(connect, source.users, with_users, replace)
             if restoring.is_complete:

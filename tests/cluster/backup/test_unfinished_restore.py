@@ -16,6 +16,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.tools.backup.backup_file import BackupWriter, Header, Totals
+from rafter_kv.tools.importing.import_check import DATABASES
 from rafter_kv.version import RESTORE_CLIENT_NAME
 from tests.cluster.backups import cli
 from tests.cluster.kit import Cluster, running_cluster
@@ -126,6 +127,33 @@ def test_clients_can_only_administer_until_a_restore_is_finished(tmp_path: Path)
                 restore_a_part(cluster, backup)
                 assert cli(cluster, "restore", "--abandon", *options).returncode == 0
                 assert (client.dbsize() == 0) == is_empty
+
+
+def test_a_restore_fails_on_a_key_that_was_written_before_its_mark(tmp_path: Path) -> None:
+    data = Path(write_backup(tmp_path / "backup")).read_bytes()
+    with running_cluster(tmp_path, 1) as cluster, closing(connect(cluster[1].client_port)) as other:
+        client: Any = other
+        environment = {**os.environ, "RAFTERCLI_ENDPOINTS": cluster.endpoints}
+        reading, writing = os.pipe()
+        os.write(writing, data[:200])  # the header, but no key
+        process = warm.start(
+            "rafter_kv.cli", "restore", "-", stdin=reading, environment=environment
+        )
+        try:
+            wait_for(
+                lambda: (
+                    client.info("commandstats").get("cmdstat_dbsize", {}).get("calls") == DATABASES
+                ),
+                "the restore has found the cluster empty",
+            )
+            client.set("key:0", "mine")
+            os.write(writing, data[200:])
+        finally:
+            os.close(reading)
+            os.close(writing)
+        assert process.wait() == 1
+        assert cli(cluster, "restore", "--replace", str(tmp_path / "backup")).returncode == 0
+        assert client.get("key:0") != b"mine"
 
 
 def test_the_mark_needs_all_nodes_and_outlasts_their_crashes(tmp_path: Path) -> None:
