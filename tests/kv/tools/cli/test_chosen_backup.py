@@ -113,3 +113,14 @@ def test_an_archive_and_a_backup_of_different_clusters_need_a_choice_and_are_bot
     assert run(cluster, "backup", "verify", str(tmp_path)).returncode == 0
     file.write_bytes(file.read_bytes()[:-1])
     assert run(cluster, "backup", "verify", str(tmp_path)).returncode == 1
+
+
+def test_a_successor_is_not_restored_unasked_beside_unreadable_backups(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / dated_name(1000)).write_bytes(b"damaged")
+    file = str(tmp_path / put_backup(file_store(str(tmp_path)), dated_name(2000), "successor"))
+    with pytest.raises(click.exceptions.Exit):
+        chosen_backup(str(tmp_path))
+    assert capsys.readouterr().err.splitlines()[1].split()[0] == file
+    assert chosen_backup(str(tmp_path), None, Purpose.DRILL).name == file
