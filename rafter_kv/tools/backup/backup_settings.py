@@ -16,6 +16,9 @@ from rafter_kv.terminal.printing import complain
 
 USERS_BYTES_MAX: Final = 900_000
 """Users must fit in the first block."""
+DEFAULT_MODE: Final = "default-announce-mode"
+"""Is stored among the values of CONFIG SET, since older versions would drop a separate field. It is
+no parameter, but their nodes report it as one, so backups may have it."""
 
 
 def settings_of(status: ClusterStatus) -> dict[str, str] | None:
@@ -28,7 +31,9 @@ def settings_of(status: ClusterStatus) -> dict[str, str] | None:
 
 def restore_settings(client: Client, values: dict[str, str]) -> None:
     """Set all values or none. Raises RafterError."""
-    client.call(b"CONFIG", b"SET", *chain.from_iterable(values.items()))
+    values = {name: text for name, text in values.items() if name != DEFAULT_MODE}
+    if values:
+        client.call(b"CONFIG", b"SET", *chain.from_iterable(values.items()))
     complain(f"{len(values):,} settings restored")
 
 
