@@ -93,4 +93,5 @@ CLOCK_OFFSET_LEVEL: Final = 8  # entries say how far the group's time is from th
 LOADING_LEVEL: Final = 8  # an unfinished restore keeps other clients out
 FEED_UNREAD_LEVEL: Final = 8  # NOEVICT keeps unread entries beyond the default MAXLEN
 STOP_WORDS_LEVEL: Final = 8  # a field clause of only stop words restricts the result
+JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplies its visits
 STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its founders support that

@@ -133,6 +133,7 @@ SOURCE: dict[str, list[float]] = {
     "Regular expression": [regex_syntax.PATTERN_BYTES_MAX, regex_syntax.INSTRUCTIONS_MAX],
     "Matches of a path": [budget.MATCHES_MAX],
     "Work of a command": [budget._STEPS_MIN, budget._STEPS_PER_BYTE, budget._STEPS_MAX],
+    "Work of a write": [budget._STEPS_MIN],
     "Reply about a document": [budget.reply_bytes_max(0)],
     "Documents that one": [json_writes._EDITED_DOCUMENTS_MAX],
     "Indexes of a database": [catalog.INDEXES_MAX, catalog.DEFINITIONS_BYTES_MAX],

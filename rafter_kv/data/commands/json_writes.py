@@ -13,12 +13,11 @@ from rafter_kv.data.commands.json_access import (
     is_taken,
     json_commands,
     last_path,
-    matches_in,
-    may_multiply,
     no_match,
     store,
     take_matches,
     take_text,
+    write_matches,
 )
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.growth_rules import Multiplies
@@ -26,7 +25,6 @@ from rafter_kv.data.json.edits import addition, edited, outermost, removals
 from rafter_kv.data.json.merging import merge
 from rafter_kv.data.json.nodes import OBJECT, Node, root_of
 from rafter_kv.data.json.output import Output
-from rafter_kv.data.json.oversize import checking_size
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
 from rafter_kv.data.json.path_syntax import (
     Name,
@@ -107,9 +105,8 @@ def _with_value(
         if not path.is_root:
             raise CommandError(_NOT_AT_ROOT)
         return value
-    if condition != b"NX" and may_multiply(keyspace, path):
-        yield from checking_size(old, path.query, [value], "", bytes_max)
-    matches = yield from matches_in(old, path)
+    added = None if condition == b"NX" else [value]
+    matches = yield from write_matches(keyspace, old, path, added, "")
     if condition == (b"NX" if matches.nodes else b"XX"):
         yield from canonical(value, bytes_max)
         return None
@@ -191,9 +188,9 @@ def json_merge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
     """JSON.MERGE key path patch. Where nothing exists yet, it is like JSON.SET."""
     path, bytes_max = parse_path(arguments[2]), write_limit(keyspace)
     old = yield from take_text(keyspace, arguments[1], now_ms)
-    if old is not None and may_multiply(keyspace, path):
-        yield from checking_size(old, path.query, [arguments[3]], OBJECT, bytes_max)
-    matches = None if old is None else (yield from matches_in(old, path))
+    matches: Matches | None = None
+    if old is not None:
+        matches = yield from write_matches(keyspace, old, path, [arguments[3]], OBJECT)
     text: bytes | None
     if matches is not None and matches.nodes:
         text = yield from _merged(matches, arguments[3], bytes_max)

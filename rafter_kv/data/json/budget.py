@@ -42,6 +42,12 @@ class Budget:
         """Return whether neither `spend` nor `check_matches` would raise."""
         return steps <= self._left and matches <= MATCHES_MAX
 
+    def narrow(self) -> None:
+        """Allow no more further steps than the smallest document has."""
+        excess = max(self._left - _STEPS_MIN, 0)
+        self._limit -= excess
+        self._left -= excess
+
     def spend(self, steps: int) -> None:
         """Count steps. Raises CommandError once there are too many."""
         self._left -= steps

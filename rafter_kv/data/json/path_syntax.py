@@ -82,6 +82,8 @@ class Segment:
     def __init__(self, selectors: list[Selector], is_deep: bool) -> None:
         self.selectors = selectors
         self.is_deep = is_deep
+        self.may_repeat = is_deep or len(selectors) > 1
+        """Whether the segments after it may reach a value several times."""
 
 
 class Query:
@@ -137,10 +139,12 @@ class Junction(Condition):
 class Path:
     """A parsed path. Commands reply to a legacy one with a single value instead of an array."""
 
-    def __init__(self, text: bytes, query: Query, is_legacy: bool) -> None:
+    def __init__(self, text: bytes, query: Query, is_legacy: bool, multiplies_visits: bool) -> None:
         self.text = text
         self.query = query
         self.is_legacy = is_legacy
+        self.multiplies_visits = multiplies_visits
+        """Whether it has several segments with `may_repeat`, counting those in filters."""
         self.is_root = not query.segments
 
     @property
@@ -185,7 +189,7 @@ class _PathParser:
     def __init__(self, text: bytes) -> None:
         self._text = text
         self._at = 0
-        self._nesting = 0
+        self._nesting = self._repeats = 0
 
     def path(self) -> Path:
         text = self._text
@@ -203,7 +207,7 @@ class _PathParser:
         segments += self._segments()
         if self._at < len(text):
             raise self._invalid("'.' or '['")
-        return Path(text, Query(segments), is_legacy)
+        return Path(text, Query(segments), is_legacy, self._repeats > 1)
 
     def _invalid(self, expected: str) -> CommandError:
         return CommandError(
@@ -236,6 +240,7 @@ class _PathParser:
             elif has_dot:
                 segments.append(Segment([self._shorthand()], is_deep))
             else:
+                self._repeats += sum([each.may_repeat for each in segments])
                 return segments
 
     def _shorthand(self) -> Selector:

@@ -59,15 +59,19 @@ def select(path: Path, text: bytes) -> Incremental[list[Node]]:
 
 
 class Evaluation:
-    """Evaluates queries on one document, within one budget."""
+    """Evaluates queries on one document, within one budget.
+
+    With `narrows`, that is narrowed at the first segment with `may_repeat`.
+    """
 
     __slots__ = (
-        "_absolute", "_keeps_pages", "_kept_nodes", "_kept_walks", "_pages", "_root", "_searches",
-        "_unrepeatable", "_walks", "budget",
+        "_absolute", "_keeps_pages", "_kept_nodes", "_kept_walks", "_narrows", "_pages", "_root",
+        "_searches", "_unrepeatable", "_walks", "budget",
     )  # fmt: skip
 
-    def __init__(self, text: bytes) -> None:
+    def __init__(self, text: bytes, narrows: bool = False) -> None:
         self._root = root_of(text)
+        self._narrows = narrows
         self._absolute: dict[Query, list[Node]] = {}
         self._searches: dict[bytes, Search] = {}
         self._keeps_pages = False
@@ -84,6 +88,8 @@ class Evaluation:
         nodes = [current if current is not None and query.is_relative else self._root]
         may_repeat = False
         for segment in query.segments:
+            if self._narrows and segment.may_repeat:
+                self.budget.narrow()
             found: list[Node] = []
             walks: dict[int, _Walk] | None = None
             is_repeated = may_repeat or (segment.is_deep and current is not None)
@@ -119,7 +125,7 @@ class Evaluation:
             if not found:
                 return found
             nodes = found
-            may_repeat = may_repeat or segment.is_deep or len(segment.selectors) > 1
+            may_repeat = may_repeat or segment.may_repeat
         return nodes
 
     def _end_walks(

@@ -319,3 +319,30 @@ def test_nested_matches_change_as_python_objects_would(seed: int) -> None:
         assert printed.decode() == expected
         documents.run("JSON.MERGE k $[0]", text_of(patch))
         assert documents.text.encode() == text_of([patched(value[0], patch)])
+
+
+def with_a_large_document(level: int) -> Group:
+    """Return a group with a document in which a pass over `large` takes some 100,000 steps."""
+    group = Group()
+    group.trailer = [0, [], level]
+    nested = b'{"a":{"b":1}}'
+    text = b'{"small":%b,"large":[%b,"%b"]}' % (nested, nested, b"x" * (3 << 20))
+    assert group.run([b"JSON.SET", b"k", b"$", text]) == OK
+    return group
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["DEL k $..*..*..*..x", "SET k $..a..b 2", "MERGE k $..a..b 2", "MSET k $..a..b 2",
+     "NUMINCRBY k $..[?(@..b)] 1", "CLEAR k $[*,*][*,*]"],
+)  # fmt: skip
+def test_from_level_8_on_a_write_has_few_steps_to_visit_values_again(line: str) -> None:
+    assert "steps" not in str(with_a_large_document(7).run(f"JSON.{line}"))
+    assert "needs more than 131072 steps" in str(with_a_large_document(8).run(f"JSON.{line}"))
+
+
+def test_reads_single_passes_and_small_parts_keep_the_steps_of_a_large_document() -> None:
+    group = with_a_large_document(8)
+    assert group.run("JSON.GET k $..a..b") == b"[1,1]"
+    assert group.run("JSON.DEL k $.small..a..b") == 1
+    assert group.run("JSON.DEL k $..b") == 1
