@@ -164,6 +164,9 @@ class Matcher:
             vocabulary = column.vocabulary
             spellings = self._spellings.setdefault(field.position, Spellings(vocabulary.words))
             ids = yield from vocabulary.expanding(term, self._language, self.visible, spellings)
+            if term.form is Form.STEMMED:  # `willing` must not find a value that is only `will`
+                words, stop_words = vocabulary.words, self.index.schema.stop_words
+                ids = [at for at in ids if words[at] == term.text or words[at] not in stop_words]
             self._expanded[name] = ids
         return ids
 
