@@ -68,7 +68,7 @@ def scan(
     there: nothing tells a cluster client that slots have moved.
     """
     walks, table, source = front_end.scan_walks, front_end.table, slot.connection
-    if source.answers_for_shard:
+    if source.lists_only_shard():
         begin = partial(walks.begin_for_shard, table, groups, expected_slots(source))
         call = parse_scan(command, begin, walks.resume_for_shard)
     else:

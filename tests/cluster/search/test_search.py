@@ -11,6 +11,7 @@ import redis
 
 from tests.cluster.backups import cli
 from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.modes import CLUSTER_MODE
 from tests.cluster.searching import ask, create, found, information, wait_until_built
 from tests.cluster.status import cli_passes
 from tests.cluster.workload import connect
@@ -26,7 +27,7 @@ CALL = "return redis.call(unpack(ARGV))"
 @pytest.fixture(scope="module", params=[1, 4], ids=["one group", "four groups"])
 def served(request: pytest.FixtureRequest, tmp_path_factory) -> Iterator[Cluster]:
     with running_cluster(
-        tmp_path_factory.mktemp("search"), 1, shards=2, groups=request.param
+        tmp_path_factory.mktemp("search"), 1, shards=2, groups=request.param, extra=CLUSTER_MODE
     ) as one:
         wait_for(one[1].has_all_commands)
         yield one

@@ -5,6 +5,7 @@ import pytest
 import redis
 
 from rafter_kv.server.front_end.discovery.expected_slots import MEMORY_SECONDS
+from rafter_kv.server.front_end.front_end import ClientLimits
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.support.raw_client import RawClient, request
@@ -52,6 +53,18 @@ def shard(front_end: FakeFrontEnd) -> Iterator[FakeServer]:
     front_end.answers_for_shard = True
     with serving(front_end) as server:
         yield server
+
+
+def test_in_standalone_mode_a_shard_port_covers_all_keys(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.limits = ClientLimits(announced_mode="standalone")
+    keys = keys_of([*front_end.groups])
+    with redis.Redis(port=shard.port) as client:
+        assert [sorted(client.keys()), sorted(client.scan_iter(count=2))] == [keys, keys]
+        assert [client.dbsize(), *client.pipeline().dbsize().execute()] == [GROUPS, GROUPS]
+        client.flushall()
+        assert client.dbsize() == 0
 
 
 def test_a_shard_port_answers_for_the_groups_it_leads(
