@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from rafter_kv.tools.backup.feed_streams import Trimmed
 
 Source: TypeAlias = "BackupReader | RestorePoint"
+_ADD_LATER = "add them with --continue --keep-serving"
 
 
 @click.command()
@@ -177,7 +178,7 @@ def _take_users(
         with connect(0) as client:
             restore_users(client, users, replace=replace)
     elif users:
-        complain(f"{len(users):,} users were not restored; add them with --continue --users")
+        complain(f"{len(users):,} users were not restored; {_ADD_LATER} --users")
 
 
 @contextmanager
@@ -229,7 +230,7 @@ def _take_settings(
             restore_settings(client, values)
     elif values:
         names = printable(", ".join(values))
-        complain(f"settings are not restored ({names}); add them with --continue --settings")
+        complain(f"settings are not restored ({names}); {_ADD_LATER} --settings")
 
 
 def _refuse_keys(connect: Callable[[int], Client]) -> None:
