@@ -264,6 +264,9 @@ class ObjectMachine:
         if active is None or (method := active.query(key)) is None:
             status, payload, *rest = self._unsupported(key, active.queries if active else ())
             return status, payload, math.inf, *rest
+        if self.restored_ms and key.startswith("position#") and self._due_after_restore():
+            # A watch begins with this query, and its revision may be that of a lost change.
+            return *failure(UNSUPPORTED, "the group has not finished its recovery"), math.inf
         token = CLOCK.set(Clock(clock.now, is_read_only=True))
         try:
             status, payload, *rest = method.run(self.state, arguments, zones)
@@ -328,12 +331,18 @@ class ObjectMachine:
             if rules and (terms.rules is None or rules.is_verified != terms.is_verified):
                 del planned[0]  # an upgrade that raises is safe only under the new rules
         plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
-        if self.restored_ms and self.has_waiters and hasattr(self.state, "plan_after_restore"):
-            command = self.state.plan_after_restore(self.restored_ms)
-            if command and _read_request(command).key in terms.enabled:
-                plans.append((0.0, command))
+        if command := self._due_after_restore():
+            plans.append((0.0, command))
         plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
         return min(plans, key=lambda each: each[0], default=None)
+
+    def _due_after_restore(self) -> bytes | None:
+        """Return the command that a recovery or import still needs, if the group allows it."""
+        if self.restored_ms and self.has_waiters and hasattr(self.state, "plan_after_restore"):
+            command: bytes | None = self.state.plan_after_restore(self.restored_ms)
+            if command and _read_request(command).key in self._terms.enabled:
+                return command
+        return None
 
     def _agree(self, agreement: Agreement) -> Steps[None]:
         terms, progress = self._terms, self._progress

@@ -89,8 +89,10 @@ async def test_a_stored_revision_is_not_taken_for_a_change_after_a_restore(nodes
         recover_groups(older.rename(data), [1])
     else:
         import_group(nodes.config(1, (1,)), 1, nodes.path / "backup")
-    _, numbers = await reopen()
-    await numbers.set("missed", 1)
+    node = await nodes.start(1, (1,))
+    numbers = Dict(await node.create_group(1, Dict.machine, wait=False), int, timeout=30)
+    await numbers.set("missed", 1)  # these may precede the leader's own first command
+    await numbers.set("later", 1)
     with pytest.raises(HistoryLost):
         await asyncio.wait_for(anext(numbers.watch(after=seen)), 10)
     assert not await numbers.commit([Unchanged("kept", seen)], [])
