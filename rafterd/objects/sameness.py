@@ -85,6 +85,11 @@ def _attributes(record: Any) -> dict[str, Any]:
     if not is_model(type(record)):
         names = field_names(type(record))  # a default may be only in the class
         return {name: getattr(record, name) for name in names} | attributes_of(record)
+    for name in (record.model_extra or {}).keys() & type(record).model_fields.keys():
+        raise FieldMisfit(
+            f"`{type(record).__name__}.{name}` is both a field and an extra attribute: remove that "
+            "from `model_extra`, or set `populate_by_name`"
+        )
     others: dict[str, Any] = (record.model_extra or {}) | (record.__pydantic_private__ or {})
     return attributes_of(record) | others
 
