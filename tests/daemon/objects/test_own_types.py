@@ -20,8 +20,9 @@ from pydantic import (
 )
 from pydantic_core import core_schema
 
-from rafterd.objects import InvalidArgument, UndecodableValue
+from rafterd.objects import DictState2, Equals, InvalidArgument, SyncDict, UndecodableValue
 from rafterd.objects.values import Values
+from tests.daemon.objects.kit import Local
 
 
 class Money:
@@ -109,3 +110,12 @@ def test_a_parser_that_would_change_the_value_refuses_the_write():
     kind = Annotated[Money, PlainValidator(lambda euros: Money(100 * euros)), IN_CENTS]
     with pytest.raises(InvalidArgument, match=r"Bill\.total.*do not give this Money back"):
         stored(bill_of(kind)(password="a", total=5))
+
+
+def test_a_value_of_an_earlier_release_equals_what_was_read_from_it():
+    group = Local(DictState2)
+    bills = SyncDict(group, bill := create_model("Bill", total=Plain))
+    SyncDict(group, str).set("key", '{"total":5}')  # as 0.8.0 stored it
+    assert not bills.compare_and_set("key", bill(total=4), bill(total=6))
+    assert bills.commit([Equals("key", bills.get("key"))], [])
+    assert bills.compare_and_set("key", bills.get("key"), bill(total=6))
