@@ -70,7 +70,10 @@ class UncheckedDecoder:
         if hasattr(kind, "fields"):
             return self._assemble_record(packed)
         if type(kind) in _SEQUENCES:
-            items = zip(cycle(parts), decode(packed, type=list[Raw]))
+            row = decode(packed, type=list[Raw])
+            if isinstance(kind, kinds.TupleType) and len(row) != len(parts):
+                raise msgspec.ValidationError(f"Expected `array` of length {len(parts)}")
+            items = zip(cycle(parts), row)
             return _SEQUENCES[type(kind)](part.decode(each) for part, each in items)
         if isinstance(kind, kinds.DictType):
             found = iter(_items_of_map(packed))

@@ -87,6 +87,12 @@ def test_a_value_of_an_earlier_release_is_read_as_it_was_written():
     assert Values(Price).unpack(msgspec.msgpack.encode(PRICE), "key") == PRICE
 
 
+@pytest.mark.parametrize("later", [tuple[Price], tuple[Price, Price, int]])
+def test_a_tuple_of_another_length_is_not_read(later):
+    with pytest.raises(UndecodableValue, match="length"):
+        stored((PRICE, PRICE), tuple[Price, Price], later)
+
+
 def test_a_post_init_still_refuses_an_edit():
     price = Price(5)
     vars(price)["amount"] = -1
