@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 from rafterd.objects.misfits import FieldMisfit, Misfit, in_field, misfit_of
 
 MIGRATE: Final = "migrate_stored"
+TO_MIGRATE: Final = ". Convert older values in "
 _ABSENT: Final = object()
 
 
@@ -81,4 +82,4 @@ class Stored:
 
 
 def _advice(cls: type) -> str:
-    return f". Convert older values in {cls.__name__}.{MIGRATE}"
+    return f"{TO_MIGRATE}{cls.__name__}.{MIGRATE}"

@@ -137,6 +137,12 @@ def test_a_write_refuses_what_it_would_have_to_convert(kind, value, text):
         stored(value, kind)
 
 
+def test_a_refused_write_is_not_called_an_older_value():
+    with pytest.raises(InvalidArgument, match=r"Box\.payment") as raised:
+        stored(in_model(Payment)(payment=CardPayment(Decimal(5))))
+    assert "migrate_stored" not in str(raised.value)
+
+
 def in_model(cls):
     return create_model("Box", payment=cls)
 
