@@ -57,15 +57,13 @@ class Stored:
             if name in values:
                 continue
             if default is None or (others and unknown != "allow"):  # it may have been renamed
-                beside = f", but the unknown `{min(map(str, others))}` is" if others else ""
+                beside = ", but an unknown field is" if others else ""
                 raise in_field(
                     cls, name, annotation, Misfit(f"it is not stored{beside}"), _advice(cls)
                 )
             values[name] = default(values)
         if others and unknown == "forbid":
-            raise FieldMisfit(
-                f"{cls.__name__} has no field `{min(map(str, others))}`{_advice(cls)}"
-            )
+            raise FieldMisfit(f"it has a field that {cls.__name__} does not know{_advice(cls)}")
         return {name: values[name] for name in places}, others
 
     def _migrated(self, cls: type) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 _PLACE: Final = re.compile(r"(?s)(.*?)( - at `\$[^`]*`)?")
-_QUOTED: Final = re.compile(r"(?s)(Invalid (?:\w+ )?value) .*")
+_QUOTED: Final = re.compile(r"(?s)(Invalid (?:\w+ )?value|unknown field) .*")
 _RULES: Final = frozenset(
     {"gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "actual_length", "pattern",
      "max_digits", "decimal_places", "whole_digits", "field_type", "expected", "class",
@@ -36,6 +36,14 @@ def name_of(annotation: Any) -> str:
     return re.sub(r"(?:[\w<>]+\.)+(?=\w)", "", str(annotation))
 
 
+def place_of(cls: Any, name: str) -> str:
+    """Name an attribute, unless it is an extra one of a model, whose name may be data."""
+    is_model = hasattr(cls, "model_fields_set")
+    if is_model and name not in cls.model_fields and name not in cls.__private_attributes__:
+        return f"an extra attribute of {cls.__name__}"
+    return f"`{cls.__name__}.{name}`"
+
+
 def in_field(
     cls: type, name: str, annotation: Any, error: BaseException, advice: str = ""
 ) -> Misfit:
@@ -43,7 +51,7 @@ def in_field(
     cause = misfit_of(error)
     if isinstance(cause, FieldMisfit):
         return cause
-    return FieldMisfit(f"`{cls.__name__}.{name}` ({name_of(annotation)}): {cause}{advice}")
+    return FieldMisfit(f"{place_of(cls, name)} ({name_of(annotation)}): {cause}{advice}")
 
 
 def misfit_of(error: BaseException) -> Misfit:

@@ -93,7 +93,7 @@ def widened(field: ModelField, value: object) -> object:
     if cls is field.info.annotation or _is_optional_own(field, cls):
         return value
     found = _type_check(field)(value)
-    require_same(value, found)
+    require_same(value, found, is_exact=False)
     return found
 
 

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-from datetime import datetime
+from collections import deque
+from datetime import datetime, time
 from decimal import Decimal
 from typing import Any
 
-from rafterd.objects.misfits import FieldMisfit, Misfit, in_field
+from rafterd.objects.misfits import FieldMisfit, Misfit, in_field, place_of
 from rafterd.objects.model_json import ATOMS
 from rafterd.objects.models import is_model
 from rafterd.objects.records import attributes_of, field_names, is_record
 
 
-def require_same(value: Any, found: Any) -> None:
-    """Raise Misfit unless two values are equal, and their records have the same classes.
+def require_same(value: Any, found: Any, *, is_exact: bool = True) -> None:
+    """Raise Misfit unless two values are equal, and their parts have the same classes.
 
+    A plain number or text may have become a wider type. Without `is_exact`, so may all but records.
     All attributes of a record count, whatever its `__eq__` compares, but no cached property.
     """
     cls = type(value)
@@ -24,23 +26,28 @@ def require_same(value: Any, found: Any) -> None:
         return
     if is_model(cls) or is_record(cls) or (isinstance(value, tuple) and hasattr(cls, "_fields")):
         _require(type(found) is cls, value, found)
-        _require_same_attributes(cls, _attributes(value), _attributes(found))
-    elif isinstance(value, list | tuple):
-        kind = list if isinstance(value, list) else tuple
+        _require_same_attributes(cls, _attributes(value), _attributes(found), is_exact)
+        return
+    _require(type(found) is cls or cls in ATOMS or not is_exact, value, found)
+    _require(_has_same_settings(value, found), value, found)
+    if isinstance(value, list | tuple | deque):
+        kind = next(each for each in (list, tuple, deque) if isinstance(value, each))
         _require(isinstance(found, kind) and len(value) == len(found), value, found)
         if not (ATOMS.issuperset(map(type, value)) and _is_equal(value, found)):
             for pair in zip(value, found, strict=True):
-                require_same(*pair)
+                require_same(*pair, is_exact=is_exact)
     elif isinstance(value, dict):
-        _require(isinstance(found, dict) and _has_same_settings(value, found), value, found)
-        _require_same_keys(value, found)
+        _require(isinstance(found, dict), value, found)
+        _require_same_keys(value, found, is_exact)
         for key, each in value.items():
-            require_same(each, found[key])
+            require_same(each, found[key], is_exact=is_exact)
     elif isinstance(value, set | frozenset):
         _require(isinstance(found, set | frozenset), value, found)
-        _require_same_keys(value, found)
+        _require_same_keys(value, found, is_exact)
     else:
-        _require(_is_equal(value, found) and _has_same_settings(value, found), value, found)
+        _require(_is_equal(value, found), value, found)
+        if isinstance(value, datetime | time) and value.utcoffset() is None:
+            _require_same_local_time(value, found)
 
 
 def is_same(value: object, found: object) -> bool:
@@ -54,27 +61,44 @@ def is_same(value: object, found: object) -> bool:
 def _require(is_met: bool, value: object, found: object) -> None:
     if not is_met:
         own, other = type(value).__name__, type(found).__name__
-        raise Misfit(f"its {own} would {'change' if own == other else f'become a {other}'}")
+        if own == other:
+            raise Misfit(f"its {own} would change")
+        raise Misfit(
+            f"its {own} would become a {other}: convert it first, or name its class in the "
+            "annotation"
+        )
 
 
-def _require_same_keys(value: Any, found: Any) -> None:
+def _require_same_local_time(value: datetime | time, found: datetime | time) -> None:
+    """Compare what `==` ignores in times that have no UTC offset."""
+    if value.fold != found.fold or (value.tzinfo is None) != (found.tzinfo is None):
+        lost = "fold" if value.fold != found.fold else "zone"
+        raise Misfit(
+            f"its {type(value).__name__} would lose its {lost}: give it a UTC offset, or make it a "
+            "field of a pydantic model"
+        )
+
+
+def _require_same_keys(value: Any, found: Any, is_exact: bool) -> None:
     twins = {each: each for each in found}
     if len(value) != len(twins) or not all(each in twins for each in value):
         raise Misfit(f"its {type(value).__name__} would have other keys or members")
     for each in value:
-        require_same(each, twins[each])
+        require_same(each, twins[each], is_exact=is_exact)
 
 
-def _require_same_attributes(cls: type, own: dict[str, Any], found: dict[str, Any]) -> None:
+def _require_same_attributes(
+    cls: type, own: dict[str, Any], found: dict[str, Any], is_exact: bool
+) -> None:
     for name, each in own.items():
         if name in found:
             try:
-                require_same(each, found[name])
+                require_same(each, found[name], is_exact=is_exact)
             except Misfit as error:
                 raise in_field(cls, name, type(found[name]), error) from None
         elif not (name.startswith("__") or _is_cached(cls, name)):
             raise FieldMisfit(
-                f"`{cls.__name__}.{name}` ({type(each).__name__}) would be lost: make it a field "
+                f"{place_of(cls, name)} ({type(each).__name__}) would be lost: make it a field "
                 "or a functools.cached_property"
             )
 

@@ -17,8 +17,6 @@ from msgspec import Raw
 from msgspec.msgpack import decode
 
 from rafterd.objects.fitting import MIGRATE, Place, Stored
-from rafterd.objects.misfits import Misfit, in_field
-from rafterd.objects.records import is_record
 from rafterd.objects.sameness import require_same
 from rafterd.objects.shapes import Shape, encode
 from rafterd.objects.stored_models import store_model
@@ -42,7 +40,10 @@ class ExactDecoder(UncheckedDecoder):
         classes = {get_origin(cls) or cls: kind for cls, kind in shape.classes.items()}
         records = [cls for cls, kind in classes.items() if hasattr(kind, "fields")]
         self._has_defaults = any(
-            not each.required for cls in filter(is_record, records) for each in classes[cls].fields
+            not each.required
+            for cls in records
+            if not issubclass(cls, tuple)
+            for each in classes[cls].fields
         )
         has_code = any(
             hasattr(cls, name) for cls in records for name in (*HOOKS, MIGRATE, "__attrs_attrs__")
@@ -90,7 +91,7 @@ class ExactDecoder(UncheckedDecoder):
 
     def _widened(self, value: object) -> object:
         found = self.decode(msgspec.msgpack.encode(value, enc_hook=store_model))
-        require_same(value, found)
+        require_same(value, found, is_exact=False)
         return found
 
     def _assemble_record(self, packed: Any) -> Any:
@@ -103,11 +104,12 @@ class ExactDecoder(UncheckedDecoder):
                 stored.values[field.name] = stored.typed[field.name] = part.decode(raw)
             except (ValueError, TypeError, msgspec.MsgspecError) as error:
                 stored.values[field.name], stored.errors[field.name] = _plain(raw), error
-        if isinstance(kind, kinds.TypedDictType):
-            return self._typed_dict(cls, stored)
         stored.values = {key: _plain(raw) for key, raw in found.items()} | stored.values
         is_strict = issubclass(cls, tuple) or getattr(kind, "forbid_unknown_fields", False)
-        return new_record(cls, stored.fitted(cls, self._places, "forbid" if is_strict else None)[0])
+        fields = stored.fitted(cls, self._places, "forbid" if is_strict else None)[0]
+        if isinstance(kind, kinds.TypedDictType):
+            return {name: each for name, each in fields.items() if each is not msgspec.UNSET}
+        return new_record(cls, fields)
 
     def _divide(self, packed: Any) -> dict[str, Raw]:
         """Return the encoded fields of a record by their keys. Raises for another tag or kind."""
@@ -123,13 +125,6 @@ class ExactDecoder(UncheckedDecoder):
         if tag is not None and decode(found.pop(kind.tag_field, encode(tag))) != tag:
             raise msgspec.ValidationError(f"Expected the tag {tag!r}")
         return found
-
-    def _typed_dict(self, cls: type, stored: Stored) -> dict[str, Any]:
-        for name, place in self._places.items():
-            if name in stored.errors or (name not in stored.values and place.default is None):
-                error = stored.errors.get(name, Misfit("it is not stored"))
-                raise in_field(cls, name, place.annotation, error)
-        return stored.values
 
 
 def _plain(raw: Raw) -> object:

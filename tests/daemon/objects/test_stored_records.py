@@ -4,10 +4,12 @@ import enum
 import functools
 import traceback
 import uuid
+from collections import defaultdict
 from dataclasses import asdict, dataclass, field, make_dataclass
-from datetime import datetime
+from datetime import datetime, time
 from decimal import Decimal
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict, cast
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
@@ -66,6 +68,10 @@ class Order(BaseModel):
 
 
 PRICE = Price(5)
+BERLIN = ZoneInfo("Europe/Berlin")
+Role = enum.StrEnum("Role", {"ADMIN": "admin"})
+Level = enum.IntEnum("Level", {"LOW": 1})
+Open = create_model("Open", __config__={"extra": "allow"}, item=(Any, None))
 
 
 @pytest.mark.parametrize(
@@ -129,12 +135,49 @@ class Indexed:
         (Any, Payment(Decimal(5)), "Payment would become a dict"),
         (dict[str, Any], {"a": (1, 2)}, "tuple would become a list"),
         (Any, datetime.min, "datetime would become a str"),
-        (Form, {"other": 1}, "other keys"),
+        (Form, {"other": 1}, "an unknown field"),
+        (Form, {"price": PRICE, "other": 1}, "other keys"),
+        (Any, [Role.ADMIN], "Role would become a str: convert it first"),
+        (dict[int, int], {Level.LOW: 1}, "Level would become a int"),
+        (Open, Open(item=Level.LOW), r"`Open\.item` \(int\): its Level"),
+        (Open, Open(other=Role.ADMIN), "an extra attribute of Open .* its Role"),
+        (dict[str, int], defaultdict(int), "defaultdict would become a dict"),
+        (time, time(9, tzinfo=BERLIN), "would lose its zone: give it a UTC offset"),
+        (datetime, datetime.min.replace(fold=1), "would lose its fold"),
     ],
 )
 def test_a_write_refuses_what_it_would_have_to_convert(kind, value, text):
     with pytest.raises(InvalidArgument, match=text):
         stored(value, kind)
+
+
+def test_a_datetime_keeps_its_offset_and_in_a_model_also_its_zone():
+    repeated = datetime(2026, 10, 25, 2, 30, tzinfo=BERLIN, fold=1)
+    assert stored(repeated).isoformat() == "2026-10-25T02:30:00+01:00"
+    for each in repeated, repeated.timetz(), repeated.replace(tzinfo=None):
+        assert repr(stored(Open(item=each)).item) == repr(each)
+
+
+def test_a_member_may_be_assigned_to_a_model_that_uses_the_values_of_enums():
+    user = create_model("User", __config__={"use_enum_values": True}, role=Role)(role="admin")
+    user.role = Role.ADMIN
+    assert stored(user).role is Role.ADMIN
+
+
+def test_a_renamed_key_of_a_typed_dict_needs_a_migration():
+    class Old(TypedDict, total=False):
+        euros: int
+        note: str
+
+    class New(TypedDict, total=False):
+        cents: int
+        note: str
+
+    assert stored({"note": "tea"}, Old, New) == {"note": "tea"}
+    with pytest.raises(UndecodableValue, match=r"New\.cents.*migrate_stored"):
+        stored([{"euros": 5}], list[Old], list[New])
+    cast("Any", New).migrate_stored = lambda fields: {"cents": 100 * fields["euros"]}
+    assert stored({"euros": 5}, Old, New) == {"cents": 500}
 
 
 def test_a_refused_write_is_not_called_an_older_value():
@@ -165,7 +208,7 @@ def test_a_field_may_be_added_or_removed_but_a_renamed_one_needs_a_migration(is_
 
     assert later(("note", str)) == {"note": "tea"}
     assert later(("amount", Decimal), ("note", str), ("tip", int, 3))["tip"] == 3
-    with pytest.raises(UndecodableValue, match=r"Payment\.cents.*`amount`.*migrate_stored"):
+    with pytest.raises(UndecodableValue, match=r"Payment\.cents.*unknown field.*migrate_stored"):
         later(("cents", int, 0))
     assert later(("cents", int, 0), migrate_stored=classmethod(migrate)) == {"cents": 500}
     with pytest.raises(UndecodableValue, match=r"Payment\.cents"):
@@ -184,7 +227,6 @@ def test_a_migration_that_changes_present_values_refuses_their_writes():
 
 
 SECRET = "".join(["tul", "ip"])
-Role = enum.Enum("Role", {"ADMIN": "admin"})
 
 
 def is_known(text):
@@ -214,6 +256,16 @@ def test_an_error_names_the_field_and_never_the_value(kind):
     assert "token" in shown(lambda: Values(record).unpack(plain, "key"))
     assert "token" in shown(lambda: stored(record(SECRET)))
     assert "token" in shown(lambda: stored(model.model_construct(token=SECRET)))
+
+
+def test_no_error_shows_an_unknown_key_or_the_name_of_an_extra_attribute():
+    strict = msgspec.defstruct("Strict", [], forbid_unknown_fields=True)
+    for reader in Payment, Form, strict:
+        shown(functools.partial(stored, {SECRET: 1}, dict[str, int], reader))
+    closed = create_model("Open", __config__={"extra": "forbid"})
+    shown(lambda: stored(Open(**{SECRET: 1}), reader=closed))
+    for value in object(), PRICE:
+        shown(functools.partial(stored, Open(**{SECRET: value})))
 
 
 def test_neither_a_validator_nor_a_wrong_call_shows_a_value():
