@@ -264,7 +264,7 @@ class ObjectMachine:
         if active is None or (method := active.query(key)) is None:
             status, payload, *rest = self._unsupported(key, active.queries if active else ())
             return status, payload, math.inf, *rest
-        if self.restored_ms and key.startswith("position#") and self._due_after_restore():
+        if self.restored_ms and key.startswith("position#") and self.due_after_restore():
             # A watch begins with this query, and its revision may be that of a lost change.
             return *failure(UNSUPPORTED, "the group has not finished its recovery"), math.inf
         token = CLOCK.set(Clock(clock.now, is_read_only=True))
@@ -331,12 +331,12 @@ class ObjectMachine:
             if rules and (terms.rules is None or rules.is_verified != terms.is_verified):
                 del planned[0]  # an upgrade that raises is safe only under the new rules
         plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
-        if command := self._due_after_restore():
+        if command := self.due_after_restore():
             plans.append((0.0, command))
         plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
         return min(plans, key=lambda each: each[0], default=None)
 
-    def _due_after_restore(self) -> bytes | None:
+    def due_after_restore(self) -> bytes | None:
         """Return the command that a recovery or import still needs, if the group allows it."""
         if self.restored_ms and self.has_waiters and hasattr(self.state, "plan_after_restore"):
             command: bytes | None = self.state.plan_after_restore(self.restored_ms)

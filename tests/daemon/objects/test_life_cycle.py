@@ -7,6 +7,7 @@ import shutil
 import pytest
 
 from rafterd import GroupFailed, import_group, recover_groups
+from rafterd.library.api.planning import Planner
 from rafterd.objects import Dict, HistoryLost, Queue, Unchanged, proxy, replicated
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.objects.kit import Bank, Bank2, create
@@ -70,9 +71,12 @@ async def test_a_watch_without_a_replica_is_told_that_a_recovery_has_lost_change
         await asyncio.wait_for(anext(watch), 30)
 
 
+@pytest.mark.parametrize("threaded", [False, True])
 @pytest.mark.parametrize("how", ["recovery", "import"])
 @with_nodes
-async def test_a_stored_revision_is_not_taken_for_a_change_after_a_restore(nodes, how):
+async def test_a_stored_revision_is_not_taken_for_a_change_after_a_restore(
+    nodes, monkeypatch, how, threaded
+):
     async def reopen():
         group = await nodes.open(1, Dict.machine, (1,), "create_group")
         return group, Dict(group, int, timeout=30)
@@ -89,13 +93,15 @@ async def test_a_stored_revision_is_not_taken_for_a_change_after_a_restore(nodes
         recover_groups(older.rename(data), [1])
     else:
         import_group(nodes.config(1, (1,)), 1, nodes.path / "backup")
+    monkeypatch.setattr(Planner, "poll", lambda _: None)  # the writes come before the next poll
     node = await nodes.start(1, (1,))
-    numbers = Dict(await node.create_group(1, Dict.machine, wait=False), int, timeout=30)
-    await numbers.set("missed", 1)  # these may precede the leader's own first command
+    group = await node.create_group(1, Dict.machine, wait=False, threaded=threaded)
+    numbers = Dict(group, int, timeout=30)
+    assert await numbers.set("missed", 1) > seen
+    assert not await numbers.commit([Unchanged("kept", seen)], [])
     await numbers.set("later", 1)
     with pytest.raises(HistoryLost):
         await asyncio.wait_for(anext(numbers.watch(after=seen)), 10)
-    assert not await numbers.commit([Unchanged("kept", seen)], [])
     listing = await numbers.items()
     await nodes.stop(1)
     _, numbers = await reopen()
@@ -150,7 +156,10 @@ async def test_a_dict_and_its_watch_follow_a_move_a_deletion_an_import_and_a_rec
     )
     numbers = Dict(groups[1], int, timeout=30)
     assert await numbers.get("k") == count - 1
-    assert (await anext(numbers.watch(after=count + 3))).is_expired
+    with pytest.raises(HistoryLost):
+        await anext(numbers.watch(after=count + 3))
+    listing = await numbers.items()
+    assert "u" not in listing or (await anext(numbers.watch(after=listing.revision))).is_expired
     await nodes.stop(1, 2, 3)
     recover_groups(nodes.config(2).data, [1])
     two = await nodes.open(2, Dict.machine, how="create_group", threaded=threaded)
