@@ -36,6 +36,7 @@ local: Final = server_commands(
 )
 
 _PER_KEY: Final = "O(N) where N is the number of keys in the slot's group"
+_LISTS_KEYS: Final = Trait.CLUSTER_MODE | Trait.USES_DATA
 _LIKE_KEYS: Final = "Takes as long as `KEYS` for one group."
 
 
@@ -245,7 +246,7 @@ def _key_slot(_connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"CLUSTER|COUNTKEYSINSLOT", 3, ("stale",), "3.0.0", "Counts the keys in a slot.",
-       complexity=_PER_KEY, differs=_LIKE_KEYS)  # fmt: skip
+       complexity=_PER_KEY, differs=_LIKE_KEYS, traits=_LISTS_KEYS)  # fmt: skip
 def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLUSTER COUNTKEYSINSLOT slot."""
     number = parse_integer(command[2])
@@ -257,7 +258,7 @@ def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"CLUSTER|GETKEYSINSLOT", 4, ("stale",), "3.0.0", "Returns keys of a slot.", tips=VARIES,
-       complexity=_PER_KEY, differs=_LIKE_KEYS)  # fmt: skip
+       complexity=_PER_KEY, differs=_LIKE_KEYS, traits=_LISTS_KEYS)  # fmt: skip
 def list_keys(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLUSTER GETKEYSINSLOT slot count."""
     number, count = parse_integer(command[2]), parse_integer(command[3])

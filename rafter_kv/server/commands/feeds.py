@@ -52,7 +52,9 @@ _HELP: Final = (
 local: Final = server_commands(
     group="server", level=FEEDS_LEVEL, differs="See [change feeds](feeds.md)."
 )
-local.container(b"RAFTER.FEED", "7.4.0", "change feed", _HELP, Trait.NEEDS_CLUSTER)
+local.container(
+    b"RAFTER.FEED", "7.4.0", "change feed", _HELP, Trait.NEEDS_CLUSTER | Trait.USES_DATA
+)
 
 
 def _in_all_groups(

@@ -18,6 +18,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Incremental
+from rafter_kv.data.command_spec import Trait
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server.commands.dialogues import (
@@ -54,7 +55,7 @@ def _exporting() -> asyncio.Lock:
 
 
 @local(b"SYNC", 1, _FLAGS, "1.0.0", "Sends an RDB file of the whole cluster.",
-       "O(N) where N is the size of the data.",
+       "O(N) where N is the size of the data.", traits=Trait.USES_DATA,
        differs="For [`redis-cli --rdb`](migrating.md#exporting-to-redis): no commands follow the "
                "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
@@ -153,7 +154,8 @@ def _configure(_connection: ClientConnection, command: list[bytes]) -> Increment
     return OK
 
 
-@local(b"PSYNC", -3, _FLAGS, "2.8.0", "Refused: there is no replication stream.")
+@local(b"PSYNC", -3, _FLAGS, "2.8.0", "Refused: there is no replication stream.",
+       traits=Trait.USES_DATA)  # fmt: skip
 def _refuse_replica(_connection: ClientConnection, _command: list[bytes]) -> Result:
     # After other error codes a replica falls back to SYNC, and would load exports in a loop.
     return (

@@ -17,10 +17,7 @@ if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
 _GROUPS_WITHOUT_DATA: Final = ("cluster", "connection", "pubsub", "server", "transactions")
-_WITH_DATA: Final = frozenset(
-    (b"CLUSTER|COUNTKEYSINSLOT", b"CLUSTER|GETKEYSINSLOT", b"PSYNC", b"RAFTER.FEED", b"SYNC")
-)
-"""The exceptions in those groups, beside the commands that a Raft group executes."""
+"""Their commands pass, unless a Raft group executes them or they have `Trait.USES_DATA`."""
 
 
 def loading_error(connection: ClientConnection, commands: list[list[bytes]]) -> str:
@@ -53,4 +50,4 @@ def _uses_data(command: list[bytes]) -> bool:
         return False
     if spec.handler is None or spec.group not in _GROUPS_WITHOUT_DATA:
         return True
-    return spec.name in _WITH_DATA or route.name in _WITH_DATA
+    return Trait.USES_DATA in spec.traits | route.spec.traits
