@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from tests.cluster.kit import HOST, Cluster
+from tests.cluster.modes import CLUSTER_MODE
 
 Run = Callable[..., list[Any]]
 CALL_ALL = """
@@ -24,7 +25,9 @@ return replies"""
 
 @pytest.fixture(scope="module", params=[1, 4], ids=["one group", "four groups"])
 def node(request: pytest.FixtureRequest, module_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(module_path / str(request.param), 1, shards=2, groups=request.param)
+    cluster = Cluster(
+        module_path / str(request.param), 1, shards=2, groups=request.param, extra=CLUSTER_MODE
+    )
     cluster[1].module = "tests.cluster.extending.keyless_node"
     try:
         cluster.start(packages=Path(__file__).parents[3])
