@@ -1,4 +1,4 @@
-"""Lets 0.8.0 read a stored model that has a `Parsed` field, which that release does not know.
+"""Lets 0.8.0 read a stored model that has a `Parsed` or `Implied` part.
 
 It reads the *notes* instead of the image: it validates their JSON, then applies their patches,
 which restore all other attributes. `old_models` reads the notes that 0.8.0 itself wrote.
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from rafterd.objects.model_json import input_key
-from rafterd.objects.models import attributes_in, fields_of
+from rafterd.objects.models import Implied, attributes_in, fields_of
 
 PARSED: Final = "parsed"
 GIVEN: Final = "__pydantic_fields_set__"
@@ -27,11 +27,11 @@ class Parsed(NamedTuple):
     """Whether the field's `after` validators are needed to make its type."""
 
 
-def has_parsed(packed: Any) -> bool:
-    """Tell whether an image has a `Parsed` field at any depth."""
+def needs_notes(packed: Any) -> bool:
+    """Tell whether an image has a `Parsed` or `Implied` part at any depth."""
     parts = packed.values() if type(packed) is dict else packed
     is_divided = type(packed) in (tuple, list, dict)
-    return type(packed) is Parsed or (is_divided and any(map(has_parsed, parts)))
+    return type(packed) in (Parsed, Implied) or (is_divided and any(map(needs_notes, parts)))
 
 
 def notes_for(model: Any, image: Any) -> tuple[str, list[object]]:
@@ -80,14 +80,15 @@ def _input(value: Any, packed: Any) -> Any:
 
 
 def _patches(value: Any, packed: Any, path: list[Any]) -> Iterator[object]:
-    """Yield the path, the image and the signature of each attribute without a `Parsed` field."""
+    """Yield the path, the image and the signature of each attribute that needs no notes."""
     for at, (key, each, image) in enumerate(_parts(value, packed)):
         if packed[0] != "model":
-            yield from _patches(each, image, [*path, at]) if has_parsed(image) else ()
-        elif has_parsed(image):
+            yield from _patches(each, image, [*path, at]) if needs_notes(image) else ()
+        elif needs_notes(image):
             yield from _patches(each, image, [*path, [key, _key(value, key)]])
         else:
             yield [*path, [key, _key(value, key)]], image, packed[2][key][1], True
     if packed[0] == "model":
         for name, each in (packed[3] | {GIVEN: ("set", *sorted(value.model_fields_set))}).items():
-            yield [*path, [name, name]], each, 0, False
+            if type(each) is not Implied:
+                yield [*path, [name, name]], each, 0, False

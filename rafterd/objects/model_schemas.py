@@ -8,9 +8,18 @@ from types import UnionType
 from typing import Any, Final, TypeAlias, Union, get_args, get_origin
 
 from rafterd.objects.misfits import Misfit, name_of
-from rafterd.objects.model_json import CONSTRAINTS, is_own, rewritten, schemas_in
-from rafterd.objects.models import ModelField, fields_of
+from rafterd.objects.model_json import (
+    CONSTRAINTS,
+    StandIn,
+    around,
+    is_own,
+    new_model,
+    rewritten,
+    schemas_in,
+)
+from rafterd.objects.models import ModelField, fields_of, is_model
 from rafterd.objects.sameness import require_same
+from rafterd.objects.unchecked import new_record
 
 Schema: TypeAlias = dict[str, Any]
 _OWN_SCHEMA: Final = "__get_pydantic_core_schema__"
@@ -63,6 +72,10 @@ def for_finished(part: Schema, check: Callable[[Any, Any], Any]) -> Schema:
     if kind == "model":
         call = {"type": "no-info", "function": functools.partial(check, part["cls"])}
         return inner_of(part | {"schema": {"type": "function-plain", "function": call}})
+    if kind == "tagged-union" and callable(part["discriminator"]):
+        return inner_of(
+            part | {"schema": {"type": "union", "choices": [*part["choices"].values()]}}
+        )
     function = part["function"]["function"] if kind.startswith("function-") else None
     name = getattr(function, "__qualname__", "")
     is_decoder = kind == "json" or name.startswith(("EncodedStr.", "EncodedBytes."))
@@ -114,6 +127,36 @@ def _type_check(field: ModelField) -> Callable[[Any], object]:
     adapter = TypeAdapter(annotation, config=ConfigDict(arbitrary_types_allowed=True))
     validate = SchemaValidator(rewritten(adapter.core_schema, _only_types)).validate_python
     return lambda value: validate((value,))[0]
+
+
+@functools.lru_cache(maxsize=4096)
+def bare_parser(field: ModelField) -> Callable[[bytes], Any]:
+    """Return what reads `ModelField.dump`, and runs no validator or constructor. Raises NoImage."""
+    from pydantic_core import SchemaValidator
+
+    return SchemaValidator(rewritten(field.adapter.core_schema, _without_code)).validate_json
+
+
+def _without_code(part: Schema) -> Schema:
+    part, kind = _without_constraints(part), part["type"]
+    if kind in ("model", "dataclass"):
+        plain = {key: part[key] for key in part if key not in ("post_init", "custom_init", "slots")}
+        finish = functools.partial(_from_stand_in, part["cls"])
+        return around(plain | {"cls": StandIn}, "function-after", finish)
+    if own_function(part) and kind == "function-plain":
+        return part | {"function": {"type": "no-info", "function": _refuse}}
+    return inner_of(part) if own_function(part) else part
+
+
+def _from_stand_in(cls: Any, found: Any) -> Any:
+    if not is_model(cls):
+        return new_record(cls, vars(found))
+    extra = getattr(found, "__pydantic_extra__", None)
+    return new_model(cls, vars(found), extra, found.__pydantic_fields_set__)
+
+
+def _refuse(_value: object) -> None:
+    raise Misfit("only a validator can make a type in it")
 
 
 def dump_field(model: Any, name: str) -> bytes:

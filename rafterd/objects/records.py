@@ -7,11 +7,13 @@ import dataclasses
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
 T = TypeVar("T")
+CACHED_HASH: Final = "_attrs_cached_hash"
+"""Where an attrs class with `cache_hash` keeps its hash, or None."""
 
 
 def per_class(function: Callable[[type], T]) -> Callable[[type], T]:
@@ -54,6 +56,13 @@ def field_names(cls: type) -> tuple[str, ...]:
         return cls.__struct_fields__
     fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
     return tuple(each.name for each in getattr(cls, "__attrs_attrs__", fields))
+
+
+@per_class
+def caches_hash(cls: type) -> bool:
+    """Tell whether the instances of a class need the attribute CACHED_HASH."""
+    code = getattr(cls.__hash__, "__code__", None)
+    return code is not None and CACHED_HASH in code.co_names
 
 
 def field_defaults(cls: Any) -> dict[str, Callable[[object], Any] | None]:

@@ -12,7 +12,7 @@ from typing import Any
 from rafterd.objects.misfits import FieldMisfit, Misfit, in_field, place_of
 from rafterd.objects.model_json import ATOMS
 from rafterd.objects.models import is_model
-from rafterd.objects.records import attributes_of, field_names, is_record
+from rafterd.objects.records import CACHED_HASH, attributes_of, field_names, is_record
 
 
 def require_same(value: Any, found: Any, *, is_exact: bool = True) -> None:
@@ -108,7 +108,9 @@ def _attributes(record: Any) -> dict[str, Any]:
         return dict(zip(type(record)._fields, record, strict=True))  # type: ignore[attr-defined]
     if not is_model(type(record)):
         names = field_names(type(record))  # a default may be only in the class
-        return {name: getattr(record, name) for name in names} | attributes_of(record)
+        own = {name: getattr(record, name) for name in names} | attributes_of(record)
+        own.pop(CACHED_HASH, None)
+        return own
     for name in (record.model_extra or {}).keys() & type(record).model_fields.keys():
         raise FieldMisfit(
             f"`{type(record).__name__}.{name}` is both a field and an extra attribute: remove that "

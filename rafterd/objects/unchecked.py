@@ -18,7 +18,7 @@ import msgspec.inspect as kinds
 from msgspec import Raw
 from msgspec.msgpack import decode
 
-from rafterd.objects.records import is_record, per_class, set_attribute
+from rafterd.objects.records import CACHED_HASH, caches_hash, is_record, per_class, set_attribute
 
 HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 _SEQUENCES: Final[dict[type, Any]] = {
@@ -150,6 +150,8 @@ def new_record(cls: type, values: dict[str, Any]) -> Any:
         made = object.__new__(cls)
         for name, each in values.items():
             set_attribute(made, name, each)
+        if caches_hash(cls):
+            set_attribute(made, CACHED_HASH, None)
     return made
 
 

@@ -180,6 +180,21 @@ def test_a_renamed_key_of_a_typed_dict_needs_a_migration():
     assert stored({"euros": 5}, Old, New) == {"cents": 500}
 
 
+def test_a_cached_hash_is_computed_again():
+    @dataclass
+    class Point:  # with what attrs generates for `cache_hash=True`
+        x: int
+
+        def __post_init__(self):
+            self._attrs_cached_hash = None
+
+        def __hash__(self):
+            self._attrs_cached_hash = self._attrs_cached_hash or hash(self.x)
+            return self._attrs_cached_hash
+
+    assert stored({Point(1)}, set[Point]) == {Point(1)}
+
+
 def test_a_refused_write_is_not_called_an_older_value():
     with pytest.raises(InvalidArgument, match=r"Box\.payment") as raised:
         stored(in_model(Payment)(payment=CardPayment(Decimal(5))))
