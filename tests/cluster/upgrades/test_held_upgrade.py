@@ -36,12 +36,12 @@ TAKEN = "rafter_snapshots_taken_total"
 def held(
     directory: Path, nodes: int, packages: Path | None = None, level: int = PREVIOUS
 ) -> Iterator[Cluster]:
-    """Found a cluster whose nodes all have the variable, whatever their version."""
+    """Found a cluster below the newest level: with the variable, or with an older release."""
     extra = PATIENT | {"snapshot": "log_bytes = 200000"}
     cluster = Cluster(directory, nodes, groups=2, shards_of_node={1: 2}, extra=extra)
     try:
         for node in cluster:
-            node.start(HOLD, packages)
+            node.start({} if packages else HOLD, packages)
         for node in cluster:
             node.wait_ready(SECONDS)
         wait_for(lambda: levels(cluster) == {level}, "the cluster has its level")
