@@ -46,8 +46,13 @@ def require_same(value: Any, found: Any, *, is_exact: bool = True) -> None:
         _require_same_keys(value, found, is_exact)
     else:
         _require(_is_equal(value, found), value, found)
-        if isinstance(value, datetime | time) and value.utcoffset() is None:
-            _require_same_local_time(value, found)
+        # `==` ignores a zone without an offset. It also ignores `fold`, which has to be accepted:
+        # `datetime.now()` sets it for one hour a year.
+        if isinstance(value, time) and (value.tzinfo is None) != (found.tzinfo is None):
+            raise Misfit(
+                "its time would lose its zone: give it a UTC offset, or make it a field of a "
+                "pydantic model"
+            )
 
 
 def is_same(value: object, found: object) -> bool:
@@ -66,16 +71,6 @@ def _require(is_met: bool, value: object, found: object) -> None:
         raise Misfit(
             f"its {own} would become a {other}: convert it first, or name its class in the "
             "annotation"
-        )
-
-
-def _require_same_local_time(value: datetime | time, found: datetime | time) -> None:
-    """Compare what `==` ignores in times that have no UTC offset."""
-    if value.fold != found.fold or (value.tzinfo is None) != (found.tzinfo is None):
-        lost = "fold" if value.fold != found.fold else "zone"
-        raise Misfit(
-            f"its {type(value).__name__} would lose its {lost}: give it a UTC offset, or make it a "
-            "field of a pydantic model"
         )
 
 

@@ -143,7 +143,6 @@ class Indexed:
         (Open, Open(other=Role.ADMIN), "an extra attribute of Open .* its Role"),
         (dict[str, int], defaultdict(int), "defaultdict would become a dict"),
         (time, time(9, tzinfo=BERLIN), "would lose its zone: give it a UTC offset"),
-        (datetime, datetime.min.replace(fold=1), "would lose its fold"),
     ],
 )
 def test_a_write_refuses_what_it_would_have_to_convert(kind, value, text):
@@ -154,6 +153,7 @@ def test_a_write_refuses_what_it_would_have_to_convert(kind, value, text):
 def test_a_datetime_keeps_its_offset_and_in_a_model_also_its_zone():
     repeated = datetime(2026, 10, 25, 2, 30, tzinfo=BERLIN, fold=1)
     assert stored(repeated).isoformat() == "2026-10-25T02:30:00+01:00"
+    assert stored(repeated.replace(tzinfo=None)) == repeated.replace(tzinfo=None)
     for each in repeated, repeated.timetz(), repeated.replace(tzinfo=None):
         assert repr(stored(Open(item=each)).item) == repr(each)
 
