@@ -114,6 +114,9 @@ class Clock:
 
     def vote(self) -> None:
         """Determine `epoch_ms` and `shown_epoch_ms` from the last readings of all clocks."""
+        if not self._others:
+            self.epoch_ms, self.shown_epoch_ms = self._own.believed_ms, self._own.shown_ms
+            return
         clocks = [self._own, *self._others.values()]
         self.epoch_ms = self._median([each.believed_ms for each in clocks])
         self.shown_epoch_ms = self._median([each.shown_ms for each in clocks])
@@ -122,9 +125,11 @@ class Clock:
         """Return the median, or the first epoch, which is this node's, if that is near it."""
         own_ms, ordered = epochs_ms[0], sorted(epochs_ms)
         low_ms, high_ms = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
-        # After a restart, the log of an idle group is behind. Shards that ran on know better.
-        log_ms = max([self.log_epoch_ms, *self._recent_ms(self._log_times)])
-        middle_ms = low_ms if log_ms - low_ms <= high_ms - log_ms else high_ms
+        middle_ms = low_ms
+        if low_ms < high_ms:
+            # After a restart, the log of an idle group is behind. Shards that ran on know better.
+            log_ms = max([self.log_epoch_ms, *self._recent_ms(self._log_times)])
+            middle_ms = low_ms if log_ms - low_ms <= high_ms - log_ms else high_ms
         return own_ms if abs(own_ms - middle_ms) <= LEAP_MILLISECONDS_MIN else middle_ms
 
     def hear_group_time(self, node: int, shard: int, time_ms: int) -> None:
