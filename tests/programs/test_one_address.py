@@ -67,9 +67,8 @@ def wait_until_safe_to_stop(node):
 @pytest.mark.timeout(600)
 def test_job_queues_and_subscribers_survive_restarts_a_crash_and_a_partition(tmp_path):
     bound_seconds = int(re.search(r"\*\*within (\d+) seconds\*\*", GUIDE)[1])
-    extra = {"client": re.search(r"\[client\]\n(.*)", GUIDE)[1]}
     with ExitStack() as stack:
-        nodes = cluster_behind_proxies(tmp_path, groups=1, extra=extra)
+        nodes = cluster_behind_proxies(tmp_path, groups=1)
         cluster, network = stack.enter_context(nodes)
         port, programs = stack.enter_context(haproxy(tmp_path, cluster)), {}
 

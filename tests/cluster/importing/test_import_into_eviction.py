@@ -30,6 +30,8 @@ def test_no_way_in_succeeds_after_evictions(tmp_path: Path) -> None:
             done = run(cluster.endpoints, *command)
             assert (done.returncode, done.stdout) == (1, b"")
             assert b"maxmemory" in done.stderr
+            if command[0] == "restore":  # which keeps other clients out
+                assert run(cluster.endpoints, "restore", "--abandon").returncode == 0
 
 
 def test_backups_and_archives_carry_the_values_of_config_set(tmp_path: Path) -> None:
