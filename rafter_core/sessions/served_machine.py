@@ -11,7 +11,7 @@ class ClockOffset(NamedTuple):
     ahead_ms: int = 0
     """How far the group's time is ahead of the wall-clock time."""
     jump_ms: int = 0
-    """How far the clocks have jumped forward, if that is so recent that `ahead_ms` ignores it."""
+    """A jump of the clocks, negative if back, that is so recent that `ahead_ms` ignores it."""
 
 
 NO_OFFSET: Final = ClockOffset()

@@ -5,8 +5,8 @@ measure elapsed time, and cannot follow a wall clock that jumps. The leader's ti
 monotonic clock, and approaches the wall-clock time by a hundredth of the time that passes. Until
 they meet, `ahead_ms` is the difference. It is negative after the clocks were set forward.
 
-A new leader continues with the later of two estimates. Neither is later than the true time of the
-group, so no key expires early.
+A new leader continues with the later of two estimates. Within the limits that
+docs/internals/time.md lists, neither is later than the group's true time, so no key expires early.
 
 - *By the log:* the last timestamp, plus the time since this replica applied it. That is exact,
   unless the replica has only replayed the entry after a restart.
