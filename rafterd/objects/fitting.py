@@ -50,7 +50,7 @@ class Stored:
                     values[name] = places[name].widened(each)
                 except Exception as error:  # noqa: BLE001 - a parser may raise anything
                     raise in_field(
-                        cls, name, places[name].annotation, error, _advice(cls)
+                        cls, name, places[name].annotation, error, migration_advice(cls)
                     ) from None
         others = {name: each for name, each in values.items() if name not in places}
         for name, (annotation, _, default) in places.items():
@@ -59,11 +59,17 @@ class Stored:
             if default is None or (others and unknown != "allow"):  # it may have been renamed
                 beside = ", but an unknown field is" if others else ""
                 raise in_field(
-                    cls, name, annotation, Misfit(f"it is not stored{beside}"), _advice(cls)
+                    cls,
+                    name,
+                    annotation,
+                    Misfit(f"it is not stored{beside}"),
+                    migration_advice(cls),
                 )
             values[name] = default(values)
         if others and unknown == "forbid":
-            raise FieldMisfit(f"it has a field that {cls.__name__} does not know{_advice(cls)}")
+            raise FieldMisfit(
+                f"it has a field that {cls.__name__} does not know{migration_advice(cls)}"
+            )
         return {name: values[name] for name in places}, others
 
     def _migrated(self, cls: type) -> dict[str, Any]:
@@ -79,5 +85,6 @@ class Stored:
         return values
 
 
-def _advice(cls: type) -> str:
+def migration_advice(cls: type) -> str:
+    """Return the sentence that ends the error about an older value of a class."""
     return f"{TO_MIGRATE}{cls.__name__}.{MIGRATE}"

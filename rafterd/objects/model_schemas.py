@@ -123,6 +123,7 @@ def _type_check(field: ModelField) -> Callable[[Any], object]:
     from pydantic_core import SchemaValidator
 
     # In a tuple, since a model or a dataclass would refuse the configuration.
+    # The type checker takes this subscript for an annotation, but it is built at run time.
     annotation: Any = tuple[field.info.annotation]  # type: ignore[name-defined]
     adapter = TypeAdapter(annotation, config=ConfigDict(arbitrary_types_allowed=True))
     validate = SchemaValidator(rewritten(adapter.core_schema, _only_types)).validate_python

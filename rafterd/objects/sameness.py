@@ -100,7 +100,8 @@ def _require_same_attributes(
 
 def _attributes(record: Any) -> dict[str, Any]:
     if isinstance(record, tuple):
-        return dict(zip(type(record)._fields, record, strict=True))  # type: ignore[attr-defined]
+        named: Any = record
+        return dict(zip(named._fields, record, strict=True))
     if not is_model(type(record)):
         names = field_names(type(record))  # a default may be only in the class
         own = {name: getattr(record, name) for name in names} | attributes_of(record)

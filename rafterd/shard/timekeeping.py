@@ -28,12 +28,10 @@ class Timekeeper:
         for service in services:
             service.follow_clock()
         times = [service.time for service in services]
-        self._host.times.groups_epoch_ms = min(
-            (time.epoch_ms() for time in times if time.is_current), default=None
-        )
-        self._host.times.log_epoch_ms = max(
-            (time.epoch_ms() - time.ahead_ms for time in times if time.is_current), default=None
-        )
+        current = [(time.epoch_ms(), time.ahead_ms) for time in times if time.is_current]
+        exchange = self._host.times
+        exchange.groups_epoch_ms = min((epoch_ms for epoch_ms, _ in current), default=None)
+        exchange.log_epoch_ms = max((epoch_ms - ahead for epoch_ms, ahead in current), default=None)
         clock = self._host.clock
         clock.log_epoch_ms = max(
             (time.log_epoch_ms() for time in times), default=-clock.elapsed_ms()

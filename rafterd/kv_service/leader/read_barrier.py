@@ -15,7 +15,7 @@ from typing import Any, Final
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.plain_reads import count_plain_words, try_reads
-from rafter_kv.data.machine.steps import TOGETHER, keys_of
+from rafter_kv.data.machine.steps import is_unit, keys_of
 from rafter_kv.data.script_requests import has_scripts
 from rafter_kv.data.state.databases import Databases, split_database
 from rafter_kv.results import Arguments
@@ -133,7 +133,7 @@ class ReadBarrier:
     def _refuse_expired(self, request: Request) -> None:
         """Refuse a transaction as a whole; of other batches, which clients share, only commands."""
         # The read that closes a workspace has no step, and its command does not name its keys.
-        if request.step is not None or request.batch.commands[0][0] == TOGETHER:
+        if request.step is not None or is_unit(request.batch.commands):
             refuse(request, NOT_FINAL)
             return
         commands = [
