@@ -28,7 +28,7 @@ def majority_index(acknowledged: Sequence[int]) -> int:
     """
     count = len(acknowledged)
     if count == 3:
-        return median_of_three(acknowledged[0], acknowledged[1], acknowledged[2])
+        return _median_of_three(acknowledged[0], acknowledged[1], acknowledged[2])
     if count == 1:
         return acknowledged[0]
     if count == 0:
@@ -36,7 +36,7 @@ def majority_index(acknowledged: Sequence[int]) -> int:
     return sorted(acknowledged)[count - (count // 2 + 1)]
 
 
-def median_of_three(first: int, second: int, third: int) -> int:
+def _median_of_three(first: int, second: int, third: int) -> int:
     """Return `majority_index` for the usual three voters, without a list."""
     if first > second:
         first, second = second, first

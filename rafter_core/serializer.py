@@ -15,7 +15,6 @@ no other exception. There is no recursion.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain
 from typing import Any, Final
 
 import msgpack
@@ -36,8 +35,6 @@ _NORMAL: Final = EntryKind.NORMAL
 _STRIPPED: Final = EntryKind.STRIPPED
 
 _ROW_ITEMS: Final = 4
-_COLUMNS_MIN: Final = 8
-"""Columnar encoding is faster for at least this many entries."""
 
 
 # -- entries
@@ -45,24 +42,9 @@ _COLUMNS_MIN: Final = 8
 
 def entry_items(entries: Sequence[Entry]) -> list[object]:
     """Return the terms, kinds and payloads of entries in turn."""
-    if len(entries) >= _COLUMNS_MIN:
-        return _columns(entries)
     items: list[object] = []
     for term, _, kind, payload in as_list(entries):
         items += [term, +kind, payload]  # +: a plain int of an enumeration
-    return items
-
-
-def _columns(entries: Sequence[Entry]) -> list[object]:
-    """Return the same, column by column: several times faster for many entries.
-
-    Unlike `zip(*entries)`, this allocates no container per entry. Those trigger garbage
-    collections, which would dominate the cost.
-    """
-    items: list[Any] = list(chain.from_iterable(entries))
-    del items[1::4]  # the indexes
-    kinds = items[1::3]
-    items[1::3] = [+kind for kind in kinds] if any(kinds) else [0] * len(kinds)
     return items
 
 

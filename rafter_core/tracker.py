@@ -7,7 +7,7 @@ from rafter_core.errors import InvariantError
 from rafter_core.inflights import Inflights
 from rafter_core.membership import Membership
 from rafter_core.progress import Progress
-from rafter_core.quorum import VoteResult, median_of_three, quorum_index, quorum_vote
+from rafter_core.quorum import VoteResult, quorum_index, quorum_vote
 
 
 class ProgressTracker:
@@ -22,7 +22,6 @@ class ProgressTracker:
         "_halves",
         "_messages_max",
         "_node_id",
-        "_single_half",
         "membership",
         "own",
         "peers",
@@ -73,7 +72,6 @@ class ProgressTracker:
         self.own = progress.get(self._node_id, self.own)
         self.peers = tuple(item for item in progress.values() if item.node != self._node_id)
         self._halves = tuple(tuple(progress[voter] for voter in half) for half in membership.halves)
-        self._single_half = self._halves[0] if len(self._halves) == 1 else None
 
     def reset(self, last_index: int) -> None:
         """Begin a term: only the log of this node is known."""
@@ -83,20 +81,10 @@ class ProgressTracker:
 
     def committed_index(self) -> int:
         """Return the highest index that is durable on a quorum."""
-        half = self._single_half
-        if half is not None and len(half) == 3:
-            # The same as `quorum_index`, without lists: this runs for every acknowledgement.
-            return median_of_three(half[0].match, half[1].match, half[2].match)
         return quorum_index([[item.match for item in half] for half in self._halves])
 
     def confirmed_read(self) -> int:
         """Return the newest read counter that a quorum has confirmed."""
-        half = self._single_half
-        if half is not None and len(half) == 3:
-            first, second, third = half[0], half[1], half[2]
-            return median_of_three(
-                first.read_acknowledged, second.read_acknowledged, third.read_acknowledged
-            )
         return quorum_index([[item.read_acknowledged for item in half] for half in self._halves])
 
     def is_quorum_active(self) -> bool:
