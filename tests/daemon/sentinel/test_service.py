@@ -13,7 +13,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import (
 from rafter_kv.server.front_end.message_hub import CHANNEL
 from rafter_transport.payload import PayloadError
 from rafterd.counters import Counter, ShardState
-from rafterd.sentinel.service import ANNOUNCE_POLLS, HANDOVER_SECONDS, MasterChoice
+from rafterd.sentinel.service import ANNOUNCE_POLLS, MasterChoice
 from tests.daemon.engine_bench import run
 from tests.daemon.serving.kit import Monitor
 from tests.daemon.shard_kit import RunningServices, make_config
@@ -68,16 +68,14 @@ class Nodes:
         self.loads = {1: 10, 2: 20, 3: 15}
         self.choices = {node: MasterChoice(node, lambda: self.loads) for node in (1, 2, 3)}
         self.broken: list[set[int]] = []
-        self.seconds = 0.0
         assert self.run(5) == [2, 2, 2]
 
-    def run(self, seconds: float) -> list[int]:
-        for _ in range(int(seconds)):
-            self.seconds += 1
+    def run(self, polls: int) -> list[int]:
+        for _ in range(polls):
             votes = {node: choice.vote for node, choice in self.choices.items()}
             for node, choice in self.choices.items():
                 ready = {other: votes[other] for other in votes if {node, other} not in self.broken}
-                choice.update(ready, 2, self.seconds)
+                choice.update(ready, 2)
         return [choice.vote.master for choice in self.choices.values()]
 
 
@@ -97,15 +95,13 @@ def test_a_node_that_alone_misses_the_master_does_not_overrule_the_others() -> N
     assert nodes.run(1) == [2, 2, 2]
 
 
-def test_the_master_hands_over_only_for_a_lasting_difference_in_load() -> None:
+def test_a_healthy_master_stays_when_another_node_leads_all_the_load() -> None:
     nodes = Nodes()
-    for load in (100, 30, 100):
-        nodes.loads[1] = load
-        assert nodes.run(HANDOVER_SECONDS - 1) == [2, 2, 2]
-    assert nodes.run(2) == [1, 1, 1]
+    nodes.loads = {1: 100_000}
+    assert all(nodes.run(1) == [2, 2, 2] for _ in range(1000))
 
 
 def test_there_is_no_master_while_no_node_is_ready() -> None:
     choice = Nodes().choices[2]
-    choice.update({}, 2, 6.0)
+    choice.update({}, 2)
     assert choice.vote.master == 0
