@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import ipaddress
+from urllib.parse import urlsplit
 
 PORT_MAX = 65535
 HOST_PORT_FORM = "host:port, for example 127.0.0.1:7379 or [::1]:7379"
@@ -24,29 +24,30 @@ def parse_address(text: str, what: str) -> tuple[str, int]:
         raise AddressError(f"{what} = {text!r}: {error}; allowed: {HOST_PORT_FORM}") from None
 
 
-def split_address(text: str) -> tuple[str, int]:
+def split_address(text: str, default_port: int | None = None) -> tuple[str, int]:
     """Split `host:port` into its parts; `[::1]:7379` for IPv6, port 0 to let the system choose.
 
-    The host is not resolved: a name is looked up at each connect. Raises AddressError with the
-    reason alone, for callers that name the setting themselves.
+    The port may be left out if there is a `default_port`. The host is returned as it is written,
+    and not resolved: a name is looked up at each connect. Raises AddressError with the reason
+    alone, for callers that name the setting themselves.
     """
-    host, separator, port_text = text.rpartition(":")
-    if not separator:
-        raise AddressError("the port is missing")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-        if not _is_ipv6(host):
-            raise AddressError(f"[{host}] is not an IPv6 address")
-    elif ":" in host:
-        raise AddressError("an IPv6 address needs brackets around it")
-    elif not host:
+    try:
+        parts = urlsplit(f"//{text}")
+        name, port = parts.hostname, parts.port
+    except ValueError as error:
+        raise AddressError(str(error)) from None
+    if not name:
         raise AddressError("the host is missing")
-    elif not host.isprintable() or any(each.isspace() or each in "[]" for each in host):
-        raise AddressError(f"{host!r} is neither an IP address nor a host name")
-    # str.isdecimal() alone accepts the digits of every script.
-    if not (port_text.isascii() and port_text.isdecimal() and _is_port(port_text)):
-        raise AddressError(f"{port_text!r} is not a port")
-    return host, int(port_text)
+    written = text if port is None else text.rpartition(":")[0]
+    host = written.strip("[]")  # `hostname` is in lower case, and nodes compare their addresses
+    # A URL may also have a user, a path or white space.
+    if host.lower() != name.lower() or parts.netloc != text or not _is_host(host, written):
+        raise AddressError("it is not a host with a port")
+    if port is None:
+        port = default_port
+    if port is None:
+        raise AddressError("the port is missing")
+    return host, port
 
 
 def format_address(host: str, port: int) -> str:
@@ -54,14 +55,5 @@ def format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _is_ipv6(host: str) -> bool:
-    try:
-        ipaddress.IPv6Address(host)
-    except ValueError:
-        return False
-    return True
-
-
-def _is_port(digits: str) -> bool:
-    # int() refuses thousands of digits with an error of its own.
-    return len(digits.lstrip("0")) <= len(str(PORT_MAX)) and int(digits) <= PORT_MAX
+def _is_host(host: str, written: str) -> bool:
+    return host.isprintable() and " " not in host and format_address(host, 0) == f"{written}:0"

@@ -1,4 +1,8 @@
-"""When TLS certificates expire. The library has no X.509 package, and `ssl` does not tell."""
+"""When TLS certificates expire.
+
+`ssl` tells that only for authorities and for the peer of a connection. `cryptography` could, but it
+is larger than all of the library's dependencies together, so three fields are read here instead.
+"""
 
 import base64
 import re

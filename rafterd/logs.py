@@ -16,8 +16,8 @@ from __future__ import annotations
 
 import logging
 import os
-import time
 from collections.abc import Mapping
+from datetime import UTC, datetime
 
 from rafter_core.log_event import LogEvent, json_text, logfmt
 from rafter_kv.terminal import printing
@@ -121,8 +121,8 @@ def _module(record: logging.LogRecord) -> str:
 
 
 def _timestamp(seconds: float) -> str:
-    whole, milliseconds = divmod(int(seconds * 1000), 1000)
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(whole)) + f".{milliseconds:03d}Z"
+    moment = datetime.fromtimestamp(seconds, UTC)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _priority(level: int) -> int:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import hiredis
 
 from rafter_kv.version import CLIENT_NAME
+from rafter_transport.addresses import HOST_PORT_FORM, AddressError, format_address, split_address
 
 if TYPE_CHECKING:
     import ssl
@@ -78,7 +79,7 @@ class Endpoint(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return format_address(self.host, self.port)
 
 
 def parse_endpoints(text: str) -> list[Endpoint]:
@@ -110,21 +111,13 @@ def _is_port(text: str) -> bool:
 
 
 def _parse_endpoint(item: str) -> Endpoint:
-    if item.startswith("["):  # [IPv6]:port
-        host, bracket, rest = item[1:].partition("]")
-        if not bracket or (rest and not rest.startswith(":")):
-            raise EndpointError(f"endpoint {item!r}: expected [address]:port")
-        port_text = rest[1:] if rest else str(PORT_DEFAULT)
-    elif item.count(":") > 1:
-        raise EndpointError(f"endpoint {item!r}: an IPv6 address goes in brackets, [address]:port")
-    else:
-        host, colon, port_text = item.partition(":")
-        port_text = port_text if colon else str(PORT_DEFAULT)
-    if not host:
-        raise EndpointError(f"endpoint {item!r}: the host is missing")
-    if not _is_port(port_text):
+    try:
+        host, port = split_address(item, PORT_DEFAULT)
+    except AddressError as error:
+        raise EndpointError(f"endpoint {item!r}: {error}; expected {HOST_PORT_FORM}") from None
+    if not port:
         raise EndpointError(f"endpoint {item!r}: the port must be a number from 1 to 65535")
-    return Endpoint(host, int(port_text))
+    return Endpoint(host, port)
 
 
 class NotSentError(Exception):

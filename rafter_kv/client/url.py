@@ -32,6 +32,7 @@ def parse_servers(text: str) -> Servers:
         return Servers(parse_endpoints(text))
     if scheme not in _SCHEMES:
         raise EndpointError("a URL begins with redis:// or, with TLS, rediss://")
+    # Not `urlsplit`, which would end a password at a raw `/`, `?` or `#`.
     credentials, _, address = rest.rpartition("@")
     user_text, _, password = credentials.partition(":")
     user = unquote_to_bytes(user_text) or None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -11,14 +12,13 @@ from typing import Any, Final
 import click
 
 from rafter_kv.password import PASSWORD_BYTES_MAX
-from rafter_transport.text_files import wide_encoding, without_byte_order_mark
 
 _ARGUMENTS_START: Final = 48 - 3
 _ARGUMENTS_END: Final = 49 - 3
 """Field indexes in /proc/self/stat (see proc(5)), counted from the field after the name."""
 
-PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX + 8
-"""Enough bytes to detect a file that is too long or has another encoding."""
+PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX
+"""Enough bytes to detect a file that is too long."""
 
 _LINK = re.compile(r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_.+)?|ENV_.+)")
 
@@ -70,12 +70,12 @@ def password_in(data: bytes) -> bytes:
 
     Raises ValueError, whose message never contains the password.
     """
-    wide = wide_encoding(data)
-    if wide is not None:
-        raise ValueError(f"is saved as {wide}: save it as UTF-8")
-    line = without_byte_order_mark(data).rstrip(b"\r\n")
-    if not 0 < len(line) <= PASSWORD_BYTES_MAX or b"\n" in line:
-        raise ValueError(f"must hold one line of 1 to {PASSWORD_BYTES_MAX} bytes")
+    line = data.removeprefix(codecs.BOM_UTF8).rstrip(b"\r\n")
+    if not 0 < len(line) <= PASSWORD_BYTES_MAX or b"\n" in line or b"\0" in line:
+        raise ValueError(
+            f"must hold one line of 1 to {PASSWORD_BYTES_MAX} bytes without a zero byte, "
+            "saved as UTF-8"
+        )
     return line
 
 

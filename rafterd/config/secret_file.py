@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import secrets
 import stat
@@ -14,7 +15,6 @@ from rafter_kv.server.commands.user_rules import RulesError, parse_users
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.terminal.inputs import PASSWORD_FILE_BYTES_MAX, password_in
 from rafter_kv.terminal.whole_file import written_whole
-from rafter_transport.text_files import wide_encoding, without_byte_order_mark
 from rafter_transport.tls import is_exposed
 from rafterd.config.schema import PASSWORD_KEYS, Config
 
@@ -114,10 +114,8 @@ def read_users(config: Config, *, reader: int | None = None) -> dict[bytes, User
         data = read_secret_file(path, what, FILE_BYTES_MAX + 1, reader)
         if len(data) > FILE_BYTES_MAX:
             raise UsersError(f"{what}: has more than {FILE_BYTES_MAX} bytes")
-        wide = wide_encoding(data)
-        if wide is not None:
-            raise UsersError(f"{what}: is saved as {wide}: save it as UTF-8")
-        users = parse_users(without_byte_order_mark(data), COMMANDS)
+        # Not decoded, since the key patterns that ACL SAVE writes may hold any bytes.
+        users = parse_users(data.removeprefix(codecs.BOM_UTF8), COMMANDS)
     except SecretFileError as error:
         raise UsersError(str(error)) from error
     except RulesError as error:

@@ -9,13 +9,11 @@ import difflib
 import json
 import re
 import tomllib
-import unicodedata
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from rafter_kv.terminal.inputs import is_of_others, misspelt
-from rafter_transport.text_files import EncodingError, decode_text
 from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, is_secret
 
 ENVIRONMENT_PREFIX = "RAFTERD_"
@@ -35,16 +33,7 @@ _REDIS_NAMES = {each.redis.name: key for key, each in SETTINGS.items() if each.r
 """The key that replaces each directive of redis.conf."""
 _SIMILAR_PREFIX = re.compile(r"raft[a-z]*_[a-z]+__[a-z]", re.IGNORECASE)
 
-_POSITION = re.compile(r" \(at line (\d+), column \d+\)$")
-_CODE_FENCE = re.compile(r"[ \t]*(```|~~~)")
-_NOT_ASCII = re.compile(r"""
-    "(?:\\.|[^"\\])*" | '[^']*' | \#.*  # any character is allowed here
-    | ([^\x20-\x7e\t])
-""", re.VERBOSE)  # fmt: skip
-_UNQUOTED_VALUE = re.compile(
-    r"\s*[\w.-]+\s*=\s*([A-Za-z/.~$][^\s,#]*|\d[\d.]*[.:]\d[\w.:]*)\s*(#.*)?", re.ASCII
-)
-_YAML_KEY = re.compile(r"\s*[\w.-]+\s*:", re.ASCII)
+_POSITION = re.compile(r" \(at line (\d+), (column \d+)\)$")
 _REDIS_DIRECTIVE = re.compile(r"\s*([A-Za-z][\w-]*)(?!.*\s=)\s+[^\s#]", re.ASCII)
 
 
@@ -71,12 +60,15 @@ def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
         )
         return {}
     try:
-        text = decode_text(data)
+        text = data.decode("utf-8-sig")
         document = parse_toml(text)
-    except (EncodingError, TomlTextError) as error:
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        problems.append(f"{path}:{line}: is not UTF-8: save the file as UTF-8")
+        return {}
+    except TomlTextError as error:
         place = path if error.line is None else f"{path}:{error.line}"
-        what = "cannot be read" if isinstance(error, EncodingError) else "is not valid TOML"
-        problems.append(f"{place}: {what}: {error}")
+        problems.append(f"{place}: is not valid TOML: {error}")
         return {}
     lines = _key_lines(text)
     settings: dict[str, Setting] = {}
@@ -205,38 +197,14 @@ def parse_toml(text: str) -> dict[str, Any]:
         if position is None:
             raise TomlTextError(str(error), None) from None
         number = int(position[1])
-        hint = _hint(text.split("\n")[number - 1].rstrip("\r"))
-        raise TomlTextError(hint or str(error).removesuffix(position[0]), number) from None
+        reason = str(error).replace(position[0], f" (at {position[2]})")
+        raise TomlTextError(_redis_hint(text.split("\n")[number - 1]) or reason, number) from None
 
 
-def _hint(line: str) -> str | None:
-    """Return the likely mistake in an invalid line; None if it is none of the usual mistakes."""
-    if "\r" in line:
-        return (
-            "lines end in a control character (U+000D) alone: save it with Unix line endings (LF)"
-        )
-    if _CODE_FENCE.match(line):
-        return "this line is a Markdown code fence: remove it"
-    if bare := _UNQUOTED_VALUE.fullmatch(line):
-        if bare[1].lower() in {"true", "false"}:
-            return "true and false must be lowercase"
-        return 'the value is text and needs quotes around it: key = "value"'
-    for found in _NOT_ASCII.finditer(line):
-        if found[1]:
-            return _describe_character(found[1])
-    if _YAML_KEY.match(line):
-        return "a key and its value are joined by '=', not by ':'"
-    if directive := _REDIS_DIRECTIVE.match(line):
-        hint = key_hint(directive[1]) or "`rafterd config show` prints all keys"
-        return f"write `key = value` below a [section], as rafterd reads no redis.conf; {hint}"
-    return None
-
-
-def _describe_character(character: str) -> str:
-    name = unicodedata.name(character, "a control character").lower()
-    code = f"U+{ord(character):04X}"
-    if "quotation mark" in name:
-        return f'there is a typographic quotation mark ({code}): use "'
-    if character == "\xa0":
-        return f"there is a non-breaking space ({code}): use an ordinary one"
-    return f"this character is allowed only in quoted strings: {name} ({code})"
+def _redis_hint(line: str) -> str | None:
+    """Return advice if an invalid line is a directive of redis.conf."""
+    directive = _REDIS_DIRECTIVE.match(line)
+    if directive is None:
+        return None
+    hint = key_hint(directive[1]) or "`rafterd config show` prints all keys"
+    return f"write `key = value` below a [section], as rafterd reads no redis.conf; {hint}"

@@ -10,7 +10,6 @@ from __future__ import annotations
 import ssl
 from typing import NamedTuple
 
-from rafter_transport.pem import explain_bad_pem
 from rafter_transport.tls import TlsContexts, server_context
 from rafter_transport.tls_session import TlsSession
 from rafterd.config.schema import Config
@@ -47,10 +46,7 @@ class NodeTls:
 
     def read(self) -> TlsUpdate:
         """Read the files again, without effect until `use` is called. Raises TlsError."""
-        peer = None
-        if self.peer is not None and self._peer_files is not None:
-            with explain_bad_pem(self._peer_files):
-                peer = self.peer.read()
+        peer = None if self.peer is None else self.peer.read()
         return TlsUpdate(peer, self._read_client())
 
     def use(self, update: TlsUpdate) -> None:
@@ -70,5 +66,4 @@ class NodeTls:
             return None
         # With TLS 1.2 a client could resume a session after its certificate has become invalid.
         version = CLIENT_TLS_VERSION_MIN if files.ca is None else ssl.TLSVersion.TLSv1_3
-        with explain_bad_pem(files):
-            return server_context(files, version=version)
+        return server_context(files, version=version)

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from rafter_transport.pem import pem_fault
+from rafter_transport.tls import PEM_FORM
 
 AUTHORITY_NAME = "ca"
 CLOCK_TOLERANCE = dt.timedelta(minutes=10)
@@ -116,9 +116,8 @@ def open_authority(directory: Path) -> Authority:
             "authority"
         ) from error
     except (ValueError, TypeError) as error:
-        fault = pem_fault([certificate_path, key_path])
         raise CertificateError(
-            f"{directory}: ca.crt and ca.key cannot be read: {fault or error}"
+            f"{directory}: ca.crt and ca.key cannot be read ({PEM_FORM}): {error}"
         ) from error
     if not isinstance(key, ec.EllipticCurvePrivateKey) or (
         key.public_key() != certificate.public_key()

@@ -7,12 +7,14 @@ connection replaces the oldest idle one, so that slow or broken clients cannot b
 
 from __future__ import annotations
 
+import io
 import logging
 import selectors
 import socket
 import time
 from collections.abc import Callable
 from http import HTTPStatus
+from http.client import HTTPException, HTTPMessage, parse_headers
 from typing import NamedTuple
 from urllib.parse import parse_qs, unquote, urlsplit
 
@@ -25,12 +27,12 @@ RECEIVE_BYTES = 16384
 
 
 class HttpRequest(NamedTuple):
-    """A decoded request. Header names are in lower case; the last of equal headers counts."""
+    """A decoded request. The names of headers match in any letter case."""
 
     method: str
     path: str
     query: dict[str, list[str]]
-    headers: dict[str, str]
+    headers: HTTPMessage
 
 
 class HttpResponse(NamedTuple):
@@ -224,8 +226,8 @@ class _Connection:
 
 def parse_request(head: bytes) -> HttpRequest:
     """Parse a request line and headers, without the final blank line. Raises HttpError."""
-    request_line, *header_lines = head.decode("latin-1").split("\r\n")
-    parts = request_line.split(" ")
+    request_line, _, header_lines = head.partition(b"\r\n")
+    parts = request_line.decode("latin-1").split(" ")
     if len(parts) != 3 or not parts[1].startswith("/"):
         raise HttpError(HTTPStatus.BAD_REQUEST, "malformed request line")
     method, target, version = parts
@@ -233,12 +235,12 @@ def parse_request(head: bytes) -> HttpRequest:
         raise HttpError(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "only HTTP/1.1 is supported")
     if method not in {"GET", "HEAD"}:
         raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
-    headers: dict[str, str] = {}
-    for line in header_lines:
-        name, separator, value = line.partition(":")
-        if not separator or not name or name != name.strip():
-            raise HttpError(HTTPStatus.BAD_REQUEST, "malformed header")
-        headers[name.lower()] = value.strip()
+    try:
+        headers = parse_headers(io.BytesIO(header_lines))
+    except HTTPException as error:
+        raise HttpError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, str(error)) from error
+    if headers.defects:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "malformed header")
     try:
         split = urlsplit(target)
         query = parse_qs(split.query, keep_blank_values=True, max_num_fields=100)

@@ -188,7 +188,7 @@ def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
             continue
         try:
             if words[0].lower() != b"user" or len(words) < 2:
-                raise RulesError("it does not begin with `user` and a name")
+                raise RulesError("it does not begin with `user` and a name, saved as UTF-8")
             name = words[1]
             if name in users:
                 raise RulesError(f"the user {_shown(name)} is there twice")

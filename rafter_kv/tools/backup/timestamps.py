@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-_UNIX_TIME: Final = re.compile(r"\d{9,11}(\.\d+)?|\d{12,14}")
-_MILLISECONDS: Final = re.compile(r"\d{12,14}")
+_UNIX_TIME: Final = re.compile(r"\d{9,}(\.\d+)?")
+"""Seconds. Eight digits are a date in ISO 8601."""
 _SECOND: Final = re.compile(r":\d\d:\d\d UTC")
 
 
@@ -33,20 +33,20 @@ class Timestamp(_TimestampType):
         if isinstance(value, int):
             return value
         text = str(value).strip()
-        if _MILLISECONDS.fullmatch(text):
-            return int(text)
         try:
             if _UNIX_TIME.fullmatch(text):
-                return round(float(text) * 1000)
+                # This refuses years after 9999, which milliseconds would be.
+                return round(datetime.fromtimestamp(float(text), UTC).timestamp() * 1000)
             if text.endswith(" UTC"):
                 # `timestamp_text` drops the milliseconds, so its text stands for the whole second.
                 text = text.removesuffix(" UTC") + (".999Z" if _SECOND.search(text) else "Z")
             # Without an offset, `timestamp` assumes local time.
             return round(datetime.fromisoformat(text).timestamp() * 1000)
-        except (ValueError, OverflowError):
+        except (ValueError, OverflowError, OSError):
             self.fail(
                 f"{text!r} is not a valid time: use 2026-12-20T14:30:00 (local time), "
-                "2026-12-20T14:30:00Z, 2026-12-20T15:30:00+01:00, or a Unix time",
+                "2026-12-20T14:30:00Z, 2026-12-20T15:30:00+01:00, or a Unix time in seconds, "
+                "such as 1797777000.250",
                 param,
                 ctx,
             )

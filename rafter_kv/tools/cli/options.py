@@ -128,11 +128,11 @@ class Settings:
 
 
 def _unusable(options: str, files: list[str], error: OSError | ValueError) -> click.UsageError:
-    from rafter_transport.pem import pem_fault  # slow, as it imports ssl
-
     reason = reason_of(error)
-    if type(error).__module__ == "ssl" and (fault := pem_fault(files)):
-        reason = f"{reason}; {fault}"
+    if type(error).__module__ == "ssl":
+        from rafter_transport.tls import PEM_FORM  # slow, as it imports ssl
+
+        reason += f"; expected {PEM_FORM}"
     return click.UsageError(f"{options} {', '.join(files)}: {reason}")
 
 

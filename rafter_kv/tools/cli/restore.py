@@ -52,8 +52,8 @@ _ADD_LATER = "add them with --continue --keep-serving"
     "to_ms",
     type=Timestamp(),
     help="Use the last restore point or backup at or before this time: 2026-12-20T14:30:00 with "
-    "an optional UTC offset, a Unix time, or a time from `backup verify`. Default: the "
-    "newest.",
+    "an optional UTC offset, a Unix time in seconds, or a time from `backup verify`. "
+    "Default: the newest.",
 )
 @click.option(
     "--continue",

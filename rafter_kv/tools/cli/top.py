@@ -14,7 +14,7 @@ import click
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import Record, fetch_status, number_of, record_of, records_of
-from rafter_kv.client.connection import Endpoint, RafterError, Unavailable, parse_endpoints
+from rafter_kv.client.connection import Endpoint, RafterError, Unavailable
 from rafter_kv.terminal.output import Output, cell_text
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
@@ -97,7 +97,7 @@ def _shards_by_endpoint(client: Client) -> dict[Endpoint, int]:
     found = {}
     for row in rows:
         host, _, port = cell_text(row["client"]).rpartition(":")
-        found[parse_endpoints(f"[{host.strip('[]')}]:{port}")[0]] = number_of(row.get("shards"))
+        found[Endpoint(host.strip("[]"), int(port))] = number_of(row.get("shards"))
     return found
 
 

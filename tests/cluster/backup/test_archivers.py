@@ -129,7 +129,7 @@ def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
             assert (done.returncode, done.stderr) == (0, b"")
             (points,) = opened(folder).points().values()
             for count, point_ms in enumerate(points, 1):
-                cli(cluster, "restore", str(folder), "--replace", "--to", str(point_ms))
+                cli(cluster, "restore", str(folder), "--replace", "--to", str(point_ms / 1000))
                 assert client.get("count") == b"%d" % count
             assert count == 3
     finally:

@@ -148,7 +148,7 @@ class Trial:
         client: Any = connect(self.spare[1].client_port)
         with closing(client):
             client.flushall()
-            done = cli(self.spare, "restore", str(self.folder), "--to", str(point_ms))
+            done = cli(self.spare, "restore", str(self.folder), "--to", str(point_ms / 1000))
             assert done.returncode == 0, done.stderr
             assert {key: client.get(key) for key in client.scan_iter()} == self.keys
 

@@ -53,7 +53,7 @@ def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
             client.flushall()
             cli_json(cluster, "archive", "--once", archive.path)
         (flush,) = cli_json(cluster, "backup", "verify", archive.path)["flushes"]
-        cli_json(cluster, "restore", archive.path, "--to", str(flush["before_ms"]))
+        cli_json(cluster, "restore", archive.path, "--to", str(flush["before_ms"] / 1000))
         assert missing_writes(cluster[1].client_port, written) == []
 
 

@@ -94,7 +94,7 @@ def test_no_write_user_or_restore_point_is_lost_with_a_zone_and_its_archiver(
         with closing(connect(port)) as client:
             for zone, (point_ms, acknowledged) in points.items():
                 client.flushall()
-                done = cli(cluster, "restore", str(folder), "--to", str(point_ms), "--users")
+                done = cli(cluster, "restore", str(folder), "--to", str(point_ms / 1000), "--users")
                 assert done.returncode == 0, done.stderr
                 assert missing_writes(port, acknowledged) == []
                 assert missing_writes(port, everything), "later writes are not in it"

@@ -99,7 +99,7 @@ def test_a_loopback_listener_is_refused_when_others_dial_another_address() -> No
         ("1@127.0.0.1:17379,2@127.0.0.1:17379", "127.0.0.1:17379 is listed twice"),
         ("1@127.0.0.1:17379,2@0.0.0.0:17479", "an address that the other nodes can connect to"),
         ("1@127.0.0.1:17379,2", "the node id is missing"),
-        ("1@127.0.0.1:17379,2@[::1:17479", "needs brackets"),
+        ("1@127.0.0.1:17379,2@[::1:17479", "Invalid IPv6"),
     ],
 )
 def test_impossible_members_are_refused(initial: str, text: str) -> None:

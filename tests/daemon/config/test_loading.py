@@ -189,7 +189,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
         f"{tmp_path}/none.toml: cannot be read: No such file or directory"
     ]
     (tmp_path / "binary").write_bytes(b"\xff\xfe")
-    assert ":1: cannot be read: the byte 0xff is not UTF-8" in problems_of(tmp_path / "binary")[0]
+    assert ":1: is not UTF-8" in problems_of(tmp_path / "binary")[0]
     (tmp_path / "huge").write_bytes(b"#" * ((1 << 20) + 1))
     assert "the limit for a configuration" in problems_of(tmp_path / "huge")[0]
 
@@ -199,15 +199,9 @@ def test_common_editor_encodings_are_read_or_the_cause_is_reported(write: Write)
     path = write("")
     path.write_bytes(text.replace("\n", "\r\n").encode("utf-8-sig"))
     assert load_config(path).config.node.data_dir == "größe"
-    path.write_bytes(text.encode("utf-16"))
-    wide = f"{path}: cannot be read: it is saved as UTF-16: save it as UTF-8"
-    assert problems_of(path) == [wide]
-    path.write_bytes(text.encode("latin-1"))
-    (legacy,) = problems_of(path)
-    assert legacy.startswith(f"{path}:3: cannot be read: the byte 0xf6 is not UTF-8")
-    assert problems_of(write(text.replace("id =", "id\xa0="))) == [
-        f"{path}:2: is not valid TOML: there is a non-breaking space (U+00A0): use an ordinary one"
-    ]
+    for encoding, line in (("utf-16", 1), ("utf-32", 1), ("latin-1", 3)):
+        path.write_bytes(text.encode(encoding))
+        assert problems_of(path) == [f"{path}:{line}: is not UTF-8: save the file as UTF-8"]
 
 
 def test_line_numbers_are_right_after_unusual_characters(write: Write) -> None:

@@ -47,33 +47,26 @@ def test_windows_line_ends_and_text_of_any_language_are_toml() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "line", "cause"),
+    ("old", "new", "line", "column"),
     [
-        ("e =", "e\xa0=", 3, "a non-breaking space"),
-        ("true", "\xa0true", 3, "a non-breaking space"),
-        ("[client]", "\xa0[client]", 1, "a non-breaking space"),
-        ("[client]", "\u200b[client]", 1, "zero width space"),
-        ('"127', "“127", 2, "a typographic quotation mark"),
-        ('79"', "79”", 2, "a typographic quotation mark"),
-        ("[client]", "```toml\n[client]", 1, "is a Markdown code fence"),
-        ("true\n", "true\n```\n", 4, "is a Markdown code fence"),
-        ('"', "", 2, "needs quotes around it"),
-        ("true", "True", 3, "must be lowercase"),
-        ("insecure =", "insecure:", 3, "joined by '='"),
-        ("\n", "\r", 1, "a control character (U+000D)"),
-        (GOOD, "# für n1\r" + GOOD.replace("\n", "\r"), 1, "save it with Unix line endings"),
+        ("e =", "e\xa0=", 3, 9),
+        ("[client]", "\u200b[client]", 1, 1),
+        ('"127', "“127", 2, 10),
+        ("true\n", "true\n```\n", 4, 1),
+        ("true", "True", 3, 12),
+        ("insecure =", "insecure:", 3, 9),
     ],
 )
-def test_common_typing_mistakes_are_reported_with_their_line(
-    old: str, new: str, line: int, cause: str
+def test_a_typing_mistake_is_reported_with_its_line_and_column(
+    old: str, new: str, line: int, column: int
 ) -> None:
     found, text = fault_of(GOOD.replace(old, new))
     assert found == line
-    assert cause in text
+    assert text.endswith(f" (at column {column})")
 
 
-def test_other_mistakes_keep_the_words_of_the_parser() -> None:
-    assert fault_of("a = 1\na = 2\n") == (2, "Cannot overwrite a value")
+def test_errors_keep_the_words_of_the_parser() -> None:
+    assert fault_of("a = 1\na = 2\n") == (2, "Cannot overwrite a value (at column 6)")
     assert fault_of('a = "') == (None, "Unterminated string (at end of document)")
     assert fault_of("a = " + "[" * 100_000) == (None, "brackets are nested too deeply")
 

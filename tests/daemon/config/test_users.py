@@ -29,7 +29,7 @@ def test_users_are_read_from_their_file(path: Path) -> None:
     ("content", "reason"),
     [
         (b"user bob >secret +nope", "line 1: there is no command or category 'nope'"),
-        ("user bob on".encode("utf-16"), "is saved as UTF-16"),
+        ("user bob on".encode("utf-16"), "line 1: .* saved as UTF-8"),
         (b"#" * (FILE_BYTES_MAX + 1), "has more than 1048576 bytes"),
     ],
 )

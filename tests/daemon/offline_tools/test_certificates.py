@@ -124,15 +124,12 @@ def test_a_missing_or_incomplete_authority_is_reported(directory: Path, tmp_path
         open_authority(directory)
 
 
-def test_a_reencoded_authority_is_distinguished_from_a_damaged_one(
-    tmp_path: Path,
-) -> None:
+def test_an_authority_in_another_encoding_is_refused_with_the_right_one(tmp_path: Path) -> None:
     make_authority(tmp_path, "test", 1)
     certificate = tmp_path / "ca.crt"
     certificate.write_bytes(certificate.read_text().encode("utf-16"))
-    with pytest.raises(CertificateError) as refusal:
+    with pytest.raises(CertificateError, match=r"ca\.crt and ca\.key .*PEM, saved as UTF-8"):
         open_authority(tmp_path)
-    assert str(refusal.value).endswith(f"{certificate} is saved as UTF-16: save it as UTF-8")
 
 
 def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:

@@ -132,6 +132,7 @@ def test_head_is_answered_without_the_body(server: Server) -> None:
         (b"GET / HTTP/1.1\r\n folded: x\r\n\r\n", b"400 Bad Request"),
         (b"GET /?" + b"&a=1" * 200 + b" HTTP/1.1\r\n\r\n", b"400 Bad Request"),
         (b"GET / HTTP/1.1\r\nA: " + b"a" * 2000 + b"\r\n\r\n", b"431 Request Header"),
+        (b"GET / HTTP/1.1\r\n" + b"A:\r\n" * 101 + b"\r\n", b"431 Request Header"),
         (b"G" * 5000, b"431 Request Header"),
         (b"G" * 200_000, b"431 Request Header"),
     ],

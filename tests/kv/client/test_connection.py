@@ -81,15 +81,15 @@ def test_a_user_other_than_the_default_is_named_to_any_server() -> None:
         ("host:x", "'host:x'"),
         ("host:٣", "'host:٣'"),
         (":7379", "the host is missing"),
-        ("[]:7379", "the host is missing"),
-        ("::1", "goes in brackets"),
+        ("[]:7379", "'[]:7379'"),
+        ("::1", "expected host:port, for example 127.0.0.1:7379 or [::1]:7379"),
         ("[::1", "expected"),
         ("[::1]7379", "expected"),
         ("good:1,bad:y", "'bad:y'"),
         ("7379", "'7379' is a port, not a host: write host:port, such as 127.0.0.1:7379"),
         ("7479,7579", "'7479' is a port"),
         ("7379:7379", "'7379' is a port"),
-        ("[7379]", "'7379' is a port"),
+        ("[7379]", "'[7379]'"),
     ],
 )
 def test_a_faulty_endpoint_is_named(text: str, named: str) -> None:

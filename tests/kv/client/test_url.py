@@ -16,6 +16,7 @@ HERE = [Endpoint("h", 1)]
         ("rediss://h:1/", Servers(HERE, None, tls=True)),
         ("redis://:a%20%C3%A9@h:1/0", Servers(HERE, b"a \xc3\xa9")),
         ("redis://bob:a:b@c@h:1", Servers(HERE, b"a:b@c", user=b"bob")),
+        ("redis://:a/b#c?d[@h:1/0", Servers(HERE, b"a/b#c?d[")),
         ("redis://@h:1,[::1]:2", Servers([*HERE, Endpoint("::1", 2)])),
     ],
 )

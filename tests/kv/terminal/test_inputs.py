@@ -46,9 +46,10 @@ def test_the_password_is_the_one_line_however_it_was_saved(data: bytes) -> None:
     assert password_in(data % b" p\xc3\xa9 ") == b" p\xc3\xa9 "
 
 
-def test_another_encoding_is_named_and_the_password_is_not() -> None:
-    with pytest.raises(ValueError, match="is saved as UTF-16: save it as UTF-8") as caught:
-        password_in("hidden\n".encode("utf-16"))
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_a_password_in_a_wide_encoding_is_refused_and_not_shown(encoding: str) -> None:
+    with pytest.raises(ValueError, match="saved as UTF-8") as caught:
+        password_in("hidden".encode(encoding))
     assert "hidden" not in str(caught.value)
 
 

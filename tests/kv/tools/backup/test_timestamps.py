@@ -33,7 +33,6 @@ def _in_vienna(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         "2026-12-20T09:30:00-05:00",
         "1797777000",
         "1797777000.0",
-        "1797777000000",
     ],
 )
 def test_local_times_those_with_an_offset_and_unix_times_are_understood(text: str) -> None:
@@ -48,11 +47,22 @@ def test_parts_of_a_second_and_days_count() -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["", "yesterday", "14:30", "2026-13-01", "12", "1e9", "2026-12-20T25:00"]
+    "text",
+    ["", "yesterday", "14:30", "2026-13-01", "12", "1e9", "2026-12-20T25:00", "9" * 18, "9" * 400],
 )
 def test_an_invalid_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(click.BadParameter, match="is not a valid time: use 2026-12-20T14:30:00"):
         Timestamp().convert(text, None, None)
+
+
+def test_unix_milliseconds_are_refused_and_not_taken_for_the_far_future() -> None:
+    with pytest.raises(click.BadParameter, match="a Unix time in seconds"):
+        Timestamp().convert(str(HALF_PAST_TWO_MS), None, None)
+
+
+def test_a_unix_time_names_each_millisecond_exactly() -> None:
+    for point_ms in range(HALF_PAST_TWO_MS, HALF_PAST_TWO_MS + 1000):
+        assert Timestamp().convert(str(point_ms / 1000), None, None) == point_ms
 
 
 def test_every_printed_time_is_accepted_and_includes_its_restore_point() -> None:
