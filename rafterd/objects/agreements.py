@@ -4,9 +4,9 @@ The log decides which version of a class is in force, with which layout, command
 leader proposes an *agreement* on what the programs of all members have. A replica whose program
 differs in something that the log has used raises VersionError, which stops that replica alone.
 
-An agreement without `Rules` keeps the behavior of rafter 0.4.0, which is part of old logs. One
-whose rules are not *verified* keeps that of 0.5.0. Until they *ignore results*, replicas maintain
-the hash that 0.6.0 compares, so that a member with that release can use their snapshots.
+Old logs have agreements with the rules of earlier releases, and are applied by those: 0.4.0 has no
+`Rules`, those of 0.5.0 are not *verified*, and those of 0.6.0 do not *ignore results*. A leader
+replaces them in a class before it proposes any call.
 """
 
 from __future__ import annotations
@@ -69,6 +69,10 @@ class Agreement(NamedTuple):
         """None if the rules of 0.4.0 apply."""
         text = self.stored_layout.get(_RULES)
         return None if text is None else msgspec.json.decode(text, type=Rules)
+
+
+def _code_of(version: Version, commands: Iterable[str]) -> Fingerprint:
+    return {name: version.code[name] for name in version.parts(commands) if name in version.code}
 
 
 class Terms:
@@ -151,13 +155,9 @@ class Terms:
         """Tell whether the initial state and `upgrade` of a version are the agreed ones."""
         return not conflicts(version.start_parts, rules.code, version.code, self.harmless)
 
-    def has_new_rules(self) -> bool:
-        """Tell whether something is in force that the previous release lacks."""
-        return self.ignores_results or bool(self.active and self.active.new_commands & self.enabled)
-
-    def runs_agreed_program(self) -> bool:
-        """Tell whether this program has the last code that all members had."""
-        return bool(self.active and self.rules and self.rules.program == self.active.code_hash)
+    def has_new_commands(self) -> bool:
+        """Tell whether a command is enabled that the previous release lacks."""
+        return bool(self.active and self.active.new_commands & self.enabled)
 
     def _require(
         self, version: Version, rules: Rules | None, keys: Collection[str], enabled: Iterable[str]
@@ -187,13 +187,9 @@ class Terms:
         """Tell whether a program has the version in force, and its enabled commands."""
         active, rules = self.active, self.rules
         offer = read_offers(program).get(active.number) if active else None
-        if active is None or offer is None or (rules and not offer.details):
+        if active is None or offer is None:
             return False
-        is_own = offer.details and offer.details.layout_hash == layout_hash(active.layout)
-        if self.is_verified and not (offer.details and offer.details.is_verified):
-            return False
-        if self.ignores_results and not (offer.details and offer.details.ignores_results):
-            return False
+        is_own = offer.details.layout_hash == layout_hash(active.layout)
         if not (is_own or self._has_agreed_layout(offer)):
             return False
         known = {key for key in self.enabled if active.command(key)} if is_own else set()
@@ -205,35 +201,35 @@ class Terms:
     def plan_start(self, programs: list[dict[int, Offer]]) -> Agreement | None:
         """Plan the first agreement. A quorum suffices, but an absent member may lack a version."""
         running = [each for each in programs if each]
-        has_rules = all(offer.details for each in running for offer in each.values())
-        plans = (self._plan_version(each, running, has_rules) for each in sorted(self.versions))
+        plans = (self._plan_version(each, running) for each in sorted(self.versions))
         found = [each for each in plans if each]
-        if not found or len(running) == len(programs):
-            return found[-1] if found else None
-        first = found[0]
-        rules = first.rules and replace(first.rules, ignores_results=False)
-        return self._agreement(first.version, first.layout, {*first.commands}, rules)
+        return found[-1 if len(running) == len(programs) else 0] if found else None
+
+    def plan_current_rules(self) -> Agreement | None:
+        """Plan to replace the rules of an earlier release in a class. No offers are needed.
+
+        Under the rules of 0.4.0 the log names no code, so that of this program counts.
+        """
+        active, rules, commands = self.active, self.rules, self.enabled
+        if self.ignores_results or active is None or active.is_ready_type:
+            return None
+        if rules is None:
+            commands = {*filter(active.command, commands)}
+            rules = Rules(_code_of(active, commands), "", 0)
+        rules = replace(rules, is_verified=True, ignores_results=True)
+        return self._agreement(active.number, self.layout, commands, rules)
 
     def plan_upgrade(self, programs: list[dict[int, Offer]]) -> Agreement | None:
-        """Plan the next version, if all members have it."""
+        """Plan the next version, if all members have it. An amendment brings the rules first."""
         assert self.active is not None, "the group has started"
-        return self._plan_version(self.active.number + 1, programs, self.rules is not None)
+        return self._plan_version(self.active.number + 1, programs) if self.rules else None
 
-    def _plan_version(
-        self, number: int, programs: list[dict[int, Offer]], has_rules: bool
-    ) -> Agreement | None:
-        own, offers = (
-            self.versions.get(number),
-            [each[number] for each in programs if number in each],
-        )
+    def _plan_version(self, number: int, programs: list[dict[int, Offer]]) -> Agreement | None:
+        own = self.versions.get(number)
+        offers = [each[number] for each in programs if number in each]
         if own is None or not offers or len(offers) < len(programs):
             return None
-        if has_rules:
-            return self._plan_rules(own, offers, set(), set(), {})
-        if any(each.basic_hash != layout_hash(own.basic_layout) for each in offers):
-            return None
-        commands = set.intersection(*({*each.commands} for each in offers))
-        return self._agreement(number, own.basic_layout, commands, None)
+        return self._plan_rules(own, offers, set(), set(), {})
 
     def plan_amendment(self, programs: list[dict[int, Offer]]) -> Agreement | None:
         """Plan a change of the commands, the layout or the rules within the version in force."""
@@ -254,10 +250,7 @@ class Terms:
                 }
                 for each in known
             ]
-            is_older = not rules and any(each.details is None for each in known)
-            if not (is_older and len(known) == len(programs)):
-                offered.append(self.enabled)
-            commands = set.intersection(*offered) | self.used
+            commands = self.enabled.intersection(*offered) | self.used
             planned = self._agreement(active.number, self.layout, commands, rules)
         return None if planned == self.current() else planned
 
@@ -266,15 +259,10 @@ class Terms:
         agreed: Fingerprint,
     ) -> Agreement | None:  # fmt: skip
         """Plan what all members have, if they have this layout and the code that is in use."""
-        details = [each.details for each in offers if each.details]
+        details = [each.details for each in offers]
         if [each.layout_hash for each in details] != [layout_hash(own.layout)] * len(offers):
             return None
-        is_verified = all(each.is_verified for each in details)
-        is_held = any(each.is_held for each in details)
-        ignores_results = all(each.ignores_results for each in details)
-        ignores_results &= self.ignores_results or not is_held
-        if (is_verified, ignores_results) < (self.is_verified, self.ignores_results):
-            return None
+        is_held = any(each.is_held for each in offers)
         fixed = own.parts(used)
         if any(self._differs(fixed, own.code, each) for each in offers):
             return None
@@ -288,22 +276,19 @@ class Terms:
                 for each in offers
             )
         }
-        code = {name: own.code[name] for name in own.parts(commands) if name in own.code}
-        code |= {name: agreed[name] for name in fixed if name in agreed}
+        code = _code_of(own, commands) | {name: agreed[name] for name in fixed if name in agreed}
         is_uniform = all(each.code == own.code for each in details)
         program = own.code_hash if is_uniform else self.rules.program if self.rules else ""
-        return self._agreement(
-            own.number, own.layout, commands, Rules(code, program, 0, is_verified, ignores_results)
-        )
+        is_class = not own.is_ready_type
+        rules = Rules(code, program, 0, is_verified=is_class, ignores_results=is_class)
+        return self._agreement(own.number, own.layout, commands, rules)
 
     def _has_agreed_layout(self, offer: Offer) -> bool:
-        found = offer.details.layout_hash if self.rules and offer.details else offer.basic_hash
+        found = offer.details.layout_hash if self.rules else offer.basic_hash
         return found == layout_hash(self.layout)
 
     def _differs(self, names: Iterable[str], code: Fingerprint, offer: Offer) -> bool:
         details = offer.details
-        if details is None:
-            return False
         return bool(conflicts(names, code, details.code, {*self.harmless, *details.harmless}))
 
     def _agreement(

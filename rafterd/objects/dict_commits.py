@@ -116,7 +116,7 @@ class DictState2(DictState):
     ) -> tuple[Outcome, int]:
         """Do as `commit`, and add the revision. The writes at the indexes `kept` keep their TTLs.
 
-        0.6.0 lacks this command, so it is sent only for such writes.
+        It is sent only for such writes, since a dict of 0.6.0 lacks it until all members have run.
         """
         return self._commit(checks, writes, receipt, {*kept}), self.last_revision
 

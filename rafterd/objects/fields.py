@@ -125,8 +125,3 @@ class Field:
     def load(self, saved: Any) -> Any:
         """Return the value that `save` got, with the declared types."""
         return saved if self.is_flat or self.shape.is_immutable else self.shape.decode(saved)
-
-    def digest(self, value: Any) -> bytes:
-        """Return bytes that are equal on replicas with equal values."""
-        value = self.converted(value, keeps_kinds=False)
-        return canonical(value).encode() if self.shape.has_sets else encode(value)

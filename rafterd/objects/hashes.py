@@ -1,4 +1,4 @@
-"""Hashes whole states, and results for members with 0.6.0. Releases compare these hashes.
+"""Hashes whole states. Replicas with different releases compare these hashes.
 
 Equal values hash alike in every process, whatever their types. A field that has its default does
 not count, so that a program may add one.
@@ -133,29 +133,6 @@ def _is_default(value: object, default: object) -> bool:
         return value is default or value == default
     except ArithmeticError:  # a signaling NaN
         return False
-
-
-def hash_of(value: object, added: Added) -> int:
-    """Return the hash of a result. The order of items does not count: it may be that of a set."""
-    if type(value) in ATOMS:
-        return int(xxh3_64_intdigest(_atom(value)))
-    pending: list[tuple[Iterator[Any], bool, list[bytes]]] = [(iter([value]), False, [])]
-    while len(pending) <= DEPTH_MAX:
-        items, has_keys, found = pending[-1]
-        for each in items:
-            parts = _atom(each) if type(each) in ATOMS else _parts(each, added)
-            if not isinstance(parts, bytes):
-                pending.append((parts, not isinstance(each, _COLLECTIONS), []))
-                break
-            found.append(parts)
-        else:
-            entries = map(bytes.__add__, found[::2], found[1::2]) if has_keys else found
-            digest = int(xxh3_64_intdigest(b"".join(sorted(entries)), has_keys))
-            pending.pop()
-            if not pending:
-                return digest
-            pending[-1][2].append(b"\xc1<%d>" % digest)
-    return 0  # it contains itself
 
 
 def freeze(state: object, fields: Mapping[str, Field], added: Added) -> Steps[Steps[int]]:

@@ -7,10 +7,10 @@ import inspect
 import math
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from time import perf_counter
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 import msgspec
-from xxhash import xxh3_64, xxh3_64_intdigest
+from xxhash import xxh3_64_intdigest
 
 from rafter_core.slices import finish
 from rafterd.library.api.machine import RELEASE, Capture, Observer, Result
@@ -20,7 +20,7 @@ from rafterd.objects.copies import Checkpoint, Steps
 from rafterd.objects.corrections import Comparer
 from rafterd.objects.errors import InvalidArgument
 from rafterd.objects.fields import Field
-from rafterd.objects.hashes import freeze, hash_of
+from rafterd.objects.hashes import freeze
 from rafterd.objects.log_time import CLOCK, Clock
 from rafterd.objects.methods import Method
 from rafterd.objects.offers import holds_upgrade, pack_offers, read_offers
@@ -36,7 +36,6 @@ from rafterd.objects.replies import (
     is_ordinary,
     raised,
 )
-from rafterd.objects.samples import Sample
 from rafterd.objects.shapes import CODING_ERRORS, canonical, encode
 from rafterd.objects.snapshots import FIRST_FORMAT, FORMAT, Header, Progress, Reader, StateCapture
 from rafterd.objects.undo import Journal, ResultChanged
@@ -82,7 +81,7 @@ def _outcome(reply: Reply) -> int:
 
 def _repeat(state: object, outcome: int, method: Method[..., Any], *call: Any) -> None:
     """Run a command again for an undo. Raises ResultChanged."""
-    if _outcome(method._execute(state, *call)[0]) != outcome:
+    if _outcome(method.run(state, *call)) != outcome:
         raise ResultChanged(
             f"{method.name} ran again to undo a later call, and raised in only one of the two "
             "runs: make it deterministic, then restart or rebuild this replica"
@@ -173,7 +172,7 @@ class ObjectMachine:
         alarm, began = self._clock.alarm, perf_counter()
         call = arguments, zones, terms.is_verified
         try:
-            reply, result = cast("tuple[Reply, Any]", self._run(method._execute, self.state, *call))
+            reply: Reply = self._run(method.run, self.state, *call)
         except BaseException as error:
             if not self._is_result(method.name, error):
                 raise
@@ -182,10 +181,7 @@ class ObjectMachine:
             if reply[0] == INVALID:  # the caller has checked them, so it may have run before
                 self.observer.error(method.name, InvalidArgument(reply[1].decode()))
             if reply[0] != RAISED or method.keeps_changes:
-                if self.hashes_results:
-                    self._record(reply[0] or hash_of(result, terms.added))
-                else:
-                    self._record(_outcome(reply))
+                self._record(_outcome(reply))
                 repeat, seconds = (_outcome(reply), method, *call), perf_counter() - began
                 journal.add(self._clock.now, _repeat, repeat, seconds, len(arguments))
                 return reply
@@ -211,7 +207,7 @@ class ObjectMachine:
         state, alarm = self.state, self._clock.alarm
         fields = active.fields if method.rolls_back else {}
         saved = {name: field.save(getattr(state, name)) for name, field in fields.items()}
-        reply: Reply = self._run(method._execute, state, arguments, zones, False)[0]
+        reply: Reply = self._run(method.run, state, arguments, zones, False)
         if reply[0] == RAISED and method.rolls_back:
             self._clock.alarm = alarm
             for name, field in fields.items():
@@ -264,7 +260,7 @@ class ObjectMachine:
         if active is None or (method := active.query(key)) is None:
             status, payload, *rest = self._unsupported(key, active.queries if active else ())
             return status, payload, math.inf, *rest
-        if self.restored_ms and key.startswith("position#") and self.due_after_restore():
+        if self.restored_ms and key.startswith("position#") and self._due_after_restore():
             # A watch begins with this query, and its revision may be that of a lost change.
             return *failure(UNSUPPORTED, "the group has not finished its recovery"), math.inf
         token = CLOCK.set(Clock(clock.now, is_read_only=True))
@@ -311,7 +307,7 @@ class ObjectMachine:
 
     def is_held_by(self, program: bytes | None) -> bool:
         """Tell whether a member's program keeps the group at the rules of the previous release."""
-        return holds_upgrade(program) and not self._terms.has_new_rules()
+        return holds_upgrade(program) and not self._terms.has_new_commands()
 
     def accepts_program(self, program: bytes) -> bool:
         """Tell whether a program has the version in force, and its enabled commands."""
@@ -320,23 +316,28 @@ class ObjectMachine:
     def plan_command(self, programs: Mapping[int, bytes | None]) -> tuple[float, bytes] | None:
         """Plan an agreement if the programs allow another, then what follows a restore or timer."""
         terms, offers = self._terms, [*map(read_offers, programs.values())]
-        if terms.active is None:
+        if rules := terms.plan_current_rules():
+            planned: list[tuple[float, Agreement | None]] = [(0.0, rules)]
+        elif terms.active is None:
             planned = [(0.0, terms.plan_start(offers))]
         elif self._progress.is_unsettled:
             planned = [(0.0, terms.current())]
         else:
             upgrade = self._progress.upgrade_seconds, terms.plan_upgrade(offers)
             planned = [upgrade, (0.0, terms.plan_amendment(offers))]
-            rules = planned[1][1].rules if planned[1][1] else None
-            if rules and (terms.rules is None or rules.is_verified != terms.is_verified):
-                del planned[0]  # an upgrade that raises is safe only under the new rules
         plans = [(seconds, encode((_AGREE, each))) for seconds, each in planned if each]
-        if command := self.due_after_restore():
+        if command := self._due_after_restore():
             plans.append((0.0, command))
         plans += [(self._clock.alarm, TICK)] * (self._clock.alarm != math.inf)
         return min(plans, key=lambda each: each[0], default=None)
 
-    def due_after_restore(self) -> bytes | None:
+    def due_before_writes(self) -> bytes | None:
+        """Return the command that old data or a restore needs before any call, if any."""
+        if rules := self._terms.plan_current_rules():
+            return encode((_AGREE, rules))
+        return self._due_after_restore()
+
+    def _due_after_restore(self) -> bytes | None:
         """Return the command that a recovery or import still needs, if the group allows it."""
         if self.restored_ms and self.has_waiters and hasattr(self.state, "plan_after_restore"):
             command: bytes | None = self.state.plan_after_restore(self.restored_ms)
@@ -362,11 +363,8 @@ class ObjectMachine:
                 "deterministic, and restart or rebuild this replica"
             )
         progress.is_unsettled = False
-        rules = None if terms.is_verified else agreement.rules
-        if rules and terms.rules and (rules.is_verified or rules.program != terms.rules.program):
-            progress.outcomes = 0  # a harmless edit may replay a failed call without failing
         if agreement.rules and agreement.rules.ignores_results and not terms.ignores_results:
-            progress.outcomes = 0  # the hashes of results may differ
+            progress.outcomes = 0  # earlier rules have no hash on which replicas agree
         if agreed is terms.active:
             yield from self._amend(agreed, agreement)
             return
@@ -481,45 +479,26 @@ class ObjectMachine:
     def freeze_for_digest(self) -> Steps[Steps[int]]:
         """Return work that does as `digest`, and during which commands may be applied."""
         header = self._header()._replace(progress=Progress(self._progress.calls)).packed()
-        has_own = inspect.isfunction(getattr(type(self.state), "digest", None))
-        if has_own or not self._terms.is_verified:
-            return _combined(self._brief_digest(header, has_own), None)
+        if self._has_own_digest():
+            return _combined(xxh3_64_intdigest(header + encode(self.state.digest())), None)
+        if self.state is None:
+            return _combined(xxh3_64_intdigest(header), None)
         work = yield from freeze(self.state, self._fields(), self._terms.added)
         return _combined(xxh3_64_intdigest(header), work)
 
-    def _brief_digest(self, header: bytes, has_own: bool) -> int:
-        found = xxh3_64(header)
-        if has_own:
-            found.update(encode(self.state.digest()))
-            return int(found.intdigest())
-        seed = found.intdigest()
-        for name, field in self._fields().items():
-            value = getattr(self.state, name)
-            if self._terms.rules is None:
-                found.update(field.digest(value))
-            else:
-                found.update(Sample(seed, self._terms.added).digest(value))
-        return int(found.intdigest())
+    def _has_own_digest(self) -> bool:
+        return inspect.isfunction(getattr(type(self.state), "digest", None))
 
-    @property
-    def hashes_results(self) -> bool:
-        """Whether `results` covers returned values, for 0.6.0. Correct replicas may then differ."""
-        return self._terms.is_verified and not self._terms.ignores_results
-
-    def outcomes(self) -> int | None:
-        """Return `Progress.outcomes`, or None if it cannot be compared with other replicas."""
-        terms = self._terms
-        is_comparable = terms.ignores_results if terms.is_verified else terms.runs_agreed_program()
-        return self._progress.outcomes if is_comparable else None
+    def shares_digest(self) -> bool:
+        """Tell whether peers compute the same digest. Under the rules up to 0.5.0, some do not."""
+        return self._terms.is_verified or self.state is None or self._has_own_digest()
 
     def results(self) -> int | None:
         """Return the running hash of which calls have raised, or None if the group has none."""
-        return self._progress.outcomes if self._terms.is_verified else None
+        return self._progress.outcomes if self._terms.ignores_results else None
 
     def require_results(self, expected: int) -> None:
         """Compare `results` with what this replica had here before. Raises ResultChanged."""
-        if self.hashes_results:
-            self._progress.outcomes = expected
         if self.results() in (None, expected):
             return
         token = f"results:{expected >> 32:08x}"
@@ -533,9 +512,9 @@ class ObjectMachine:
             )
         self._progress.outcomes = expected
 
-    def wants_snapshot(self, *, is_urgent: bool = True) -> bool:
+    def wants_snapshot(self) -> bool:
         """Tell whether to take a snapshot that is due, so that few application calls run again."""
-        return is_urgent and self._journal is not None
+        return self._journal is not None
 
     def comparable(self) -> object:
         """Return the state for `simulate`. Raises if a snapshot would lose or change something."""

@@ -38,7 +38,6 @@ from rafterd.objects.errors import InvalidArgument, Unsupported
 from rafterd.objects.misfits import text_of
 from rafterd.objects.replies import (
     INVALID,
-    NOT_A_CALL,
     RAISED,
     RETURNED,
     UNSENDABLE,
@@ -153,9 +152,7 @@ class Method(Generic[P, R]):
 
     def _adapted(self, request: bytes, reply: Any) -> bytes:
         """Return a refused request in a form that a group within an upgrade accepts, if any."""
-        key, packed, *zones = msgspec.msgpack.decode(request, type=list[msgspec.Raw])
-        if tuple(reply[:2]) == NOT_A_CALL:
-            return encode((key, packed))  # the rules of 0.4.0 have no zones
+        _, packed, *zones = msgspec.msgpack.decode(request, type=list[msgspec.Raw])
         if reply[0] == UNSUPPORTED and isinstance(reply[-1], list | tuple):
             shape = self._shapes[1]
             for each in filter(self._had_key, reply[-1]):
@@ -188,22 +185,21 @@ class Method(Generic[P, R]):
 
     # The replica ------------------------------------------------------------------------------
 
-    def run(self, state: object, packed: msgspec.Raw, zones: bytes = b"") -> Reply:
-        """Call the method, and encode its outcome before the state can change again."""
-        return self._execute(state, packed, zones, True)[0]
-
     @cached_property
     def _decoders(self) -> list[Callable[[Any], Any]]:
         return [self._shapes[1].reader(is_exact=each) for each in (False, True)]
 
-    def _execute(
-        self, state: object, packed: msgspec.Raw, zones: bytes, is_exact: bool
-    ) -> tuple[Reply, object]:
-        """Do as `run`, and also return the result. See `decode_model` for `is_exact`."""
+    def run(
+        self, state: object, packed: msgspec.Raw, zones: bytes = b"", is_exact: bool = True
+    ) -> Reply:
+        """Call the method, and encode its outcome before the state can change again.
+
+        See `decode_model` for `is_exact`.
+        """
         try:
             values = self._decoders[is_exact](packed)
         except CODING_ERRORS:
-            return failure(INVALID, "the arguments do not match the annotations"), None
+            return failure(INVALID, "the arguments do not match the annotations")
         if zones:
             values = corrected(values, msgspec.msgpack.decode(zones))
         try:
@@ -213,8 +209,8 @@ class Method(Generic[P, R]):
             else:
                 result = self.function(state, *values)
         except self.raises as error:
-            return raised(error, self.raises), None
-        return self._reply(result), result
+            return raised(error, self.raises)
+        return self._reply(result)
 
     def _reply(self, result: object) -> Reply:
         shape = self._shapes[2]

@@ -9,26 +9,26 @@ from typing import Final, NamedTuple
 import msgspec
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.features import RELEASED_LEVEL
 from rafterd.objects.classes import Version
 from rafterd.objects.fingerprints import Fingerprint
 from rafterd.objects.shapes import CODING_ERRORS, encode
 
 _DETAILS: Final = -1
-"""The key of an entry that 0.4.0 ignores. Its only "command" is the `Details` of all versions."""
+"""The key of an entry whose only "command" is the `Details` of all versions."""
 
 
 class Details(msgspec.Struct):
-    """The part of an offer that programs with rafter 0.4.0 lack."""
+    """The layout and code of one version."""
 
     layout_hash: int
     code: Fingerprint
     harmless: list[str]
-    is_verified: bool = False
-    """Whether it has the rules of feature level 6. The ready types do not need them."""
-    ignores_results: bool = False
-    """The same for feature level 7."""
-    is_held: bool = False
-    """Whether its node keeps groups from switching to the rules of that level."""
+    is_verified: bool
+    ignores_results: bool
+    """A leader with 0.8.0 plans these two `Rules` only if all members offer them."""
+    held_level: int = 0
+    """The feature level at which its node holds groups, or 0."""
 
 
 class Offer(NamedTuple):
@@ -36,7 +36,12 @@ class Offer(NamedTuple):
 
     basic_hash: int
     commands: list[str]
-    details: Details | None = None
+    details: Details
+
+    @property
+    def is_held(self) -> bool:
+        """Whether its node keeps groups from using what the previous release lacks."""
+        return self.details.held_level == RELEASED_LEVEL
 
 
 def layout_hash(layout: Mapping[str, str]) -> int:
@@ -46,12 +51,12 @@ def layout_hash(layout: Mapping[str, str]) -> int:
 
 def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str], is_held: bool) -> bytes:
     """Describe a program."""
-    offers, details = {}, {}
+    offers, details, level = {}, {}, RELEASED_LEVEL if is_held else 0
     for number, each in versions.items():
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
         is_class = not each.is_ready_type
         details[number] = Details(
-            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class, is_held
+            layout_hash(each.layout), each.code, sorted(harmless), is_class, is_class, level
         )
     return encode(offers | {_DETAILS: (0, [msgspec.json.encode(details).decode()])})
 
@@ -59,15 +64,14 @@ def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str], is_he
 @functools.lru_cache(maxsize=64)
 def holds_upgrade(program: bytes | None) -> bool:
     """Tell whether a program's node has `hold_upgrade`."""
-    return any(each.details and each.details.is_held for each in read_offers(program).values())
+    return any(each.is_held for each in read_offers(program).values())
 
 
 def read_offers(program: bytes | None) -> dict[int, Offer]:
     """Return no versions for a member that is down, or runs another kind of machine."""
     try:
-        offers = msgspec.msgpack.decode(program or b"", type=dict[int, Offer])
-        text = offers.pop(_DETAILS).commands[0] if _DETAILS in offers else "{}"
-        details = msgspec.json.decode(text, type=dict[int, Details])
-    except CODING_ERRORS:
+        offers = msgspec.msgpack.decode(program or b"", type=dict[int, tuple[int, list[str]]])
+        details = msgspec.json.decode(offers.pop(_DETAILS)[1][0], type=dict[int, Details])
+        return {number: Offer(*each, details[number]) for number, each in offers.items()}
+    except (*CODING_ERRORS, LookupError):
         return {}
-    return {number: each._replace(details=details.get(number)) for number, each in offers.items()}

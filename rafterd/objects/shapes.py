@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import functools
 import re
@@ -21,7 +20,7 @@ import msgspec
 import msgspec.inspect as kinds
 from msgspec import Meta
 
-from rafterd.objects.models import check_models, closest_json, decode_model, encode_model
+from rafterd.objects.models import check_models, decode_model, encode_model
 from rafterd.objects.records import field_names, is_frozen, is_record
 from rafterd.objects.unchecked import UncheckedDecoder, default_of
 
@@ -49,14 +48,7 @@ OBJECT_VALUE_BYTES_MAX: Final = 1 << 20
 Value: TypeAlias = Annotated[bytes, Meta(max_length=OBJECT_VALUE_BYTES_MAX)]
 
 
-CALL_BYTES_MAX: Final = 15 << 20
-"""Above this size, the models in a call or result have only one of their two forms."""
-
 _encode_with_models: Final = msgspec.msgpack.Encoder(enc_hook=encode_model).encode
-_encode_with_json: Final = msgspec.msgpack.Encoder(enc_hook=closest_json).encode
-_encode_compactly: Final = msgspec.msgpack.Encoder(
-    enc_hook=functools.partial(encode_model, is_compact=True)
-).encode
 
 
 def type_hints(owner: Any) -> dict[str, Any]:
@@ -77,9 +69,8 @@ class Shape:
     which do not affect the encoding.
     """
 
-    def __init__(self, annotation: Any, where: str, bytes_max: int = CALL_BYTES_MAX) -> None:
+    def __init__(self, annotation: Any, where: str) -> None:
         self._annotation = annotation
-        self._bytes_max = bytes_max
         self.is_immutable = True
         self.has_sets = False
         self.has_times = False
@@ -96,7 +87,7 @@ class Shape:
             ).decode
             self.read = self.reader()
             """Does as `decode` for a value that was accepted once, whatever its checks say now."""
-            self.encode: Callable[[Any], bytes] = self._encode if self.has_models else encode
+            self.encode: Callable[[Any], bytes] = _encode_with_models if self.has_models else encode
         except (TypeError, NameError) as error:
             raise TypeError(f"{where} cannot be encoded: {error}") from None
 
@@ -106,17 +97,6 @@ class Shape:
         if not (self.has_models or any(is_record(get_origin(one) or one) for one in self.classes)):
             return self.decode
         return UncheckedDecoder(self._annotation, hook if self.has_models else None).decode
-
-    def _encode(self, value: Any) -> bytes:
-        """Encode a value with models. If both of their forms are too large, one has to do."""
-        packed = _encode_with_models(value)
-        if len(packed) <= self._bytes_max:
-            return packed
-        with contextlib.suppress(Exception):  # a validator may raise anything
-            if len(packed := _encode_with_json(value)) <= self._bytes_max:
-                check_models(value, self.decode(packed))
-                return packed
-        return _encode_compactly(value)
 
     def send(self, value: Any) -> tuple[bytes, Any]:
         """Return a value encoded, and as it arrives. Raises CODING_ERRORS if a model changes."""

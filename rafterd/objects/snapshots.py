@@ -29,7 +29,7 @@ class Progress(msgspec.Struct):
     calls: int = 0
     """How many commands and timers have run."""
     outcomes: int = 0
-    """A running hash of which have raised. Under the rules of 0.6.0, also of their results."""
+    """A running hash of which have raised. It begins anew with the rules that ignore results."""
     timer_failures: int = 0
     upgrade_failures: int = 0
     upgrade_seconds: float = 0.0

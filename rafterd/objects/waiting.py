@@ -72,7 +72,7 @@ class Turn(Generic[R]):
             try:
                 try:
                     result, since = await self.join()
-                except Unsupported:  # a member runs rafter 0.4.0, or the group is starting
+                except Unsupported:  # the group is starting, or has data of 0.4.0 and a member down
                     result, since = await self.attempt(), None
             except GroupError as error:
                 if not (link.may_pass(error) and deadline.left):

@@ -37,7 +37,7 @@ VARIANTS = {
 OPAQUE = {"DictState", "DictState2", "LocksState", "QueueState", "ObjectMachine"}
 """Classes that programs name, but whose methods only the library calls."""
 INTERNAL = {
-    "NodeConfig": "as_server host_config",
+    "NodeConfig": "host_config",
     "Node": "runtime check_loop next_look",
     "Method": "key run",
     "Client": "at endpoint open_connection drop_endpoint",

@@ -199,8 +199,6 @@ class Admission:
             self.waiting[group] = "waiting for other groups to be created first"
             return
         found = {node: each.replica for node, each in same.items() if not each.is_absent}
-        if not record.identity.token:
-            found |= {node: node for node in gossip.older_nodes()}
         replica.admitted = {
             each
             for node, each in found.items()
@@ -248,8 +246,8 @@ class Admission:
         # from which the first version is chosen.
         reports = self._gossip.reports(group)
         missing = others - {node for node in same if reports[node].is_open}
-        if not record.identity.token:
-            missing = set() if record.has_run else missing - {*self._gossip.older_nodes()}
+        if record.has_run and not record.identity.token:
+            missing = set()
         for found in (reports[node].record for node in sorted(missing & reports.keys())):
             if not found.is_deleted and found.identity.members not in ((), record.identity.members):
                 return other_members(found.identity.members, record.identity.members)

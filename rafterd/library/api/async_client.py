@@ -110,7 +110,7 @@ class AsyncNodeClient(Connections):
         return sending.result(reply, object)
 
     async def _share(self, timeout: float) -> socket.socket:
-        """Return a connection for many waits. Nodes up to 0.5.0 refuse that, as full ones do."""
+        """Return a connection for many waits. Raises NotExecuted if the node has no room."""
         connection = await self._send(Sending(self, SHARE, None, {"timeout": timeout}))
         try:
             refusal, *_ = await _receive(connection)

@@ -44,7 +44,7 @@ class ClassUpkeep:
         host: GroupHost,
         directory: DataDirectory,
         submit: Callable[[int, list[bytes]], asyncio.Future[Any]],
-        on_compare: Callable[[int, int, int, bool], None],
+        on_compare: Callable[[int, int, int], None],
         next_look: Callable[[], Awaitable[None]],
     ) -> None:
         self._next_look = next_look
@@ -92,11 +92,7 @@ class ClassUpkeep:
     def compares(self, group: int) -> bool:
         """Tell whether the replicas of a group compare which calls have raised."""
         found = self._find(group)
-        return (
-            found is not None
-            and found[2].machine.results() is not None
-            and not found[2].machine.hashes_results
-        )
+        return found is not None and found[2].machine.results() is not None
 
     def retract(self, group: int) -> None:
         """Drop the recorded results of a replica that the majority has contradicted."""

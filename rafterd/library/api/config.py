@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from importlib import import_module
 from pathlib import Path
-from typing import Any
-
-from msgspec.structs import asdict
 
 from rafterd.multiraft.address import Address
 from rafterd.multiraft.settings import (
@@ -63,8 +59,8 @@ class NodeConfig:
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.
 
-    With `hold_upgrade`, this node's groups keep the rules of the previous release, so that nodes
-    can go back to it. To finalize the upgrade, restart all nodes without it.
+    With `hold_upgrade`, this node's groups use nothing that the previous release lacks, so that
+    nodes can go back to it. To finalize the upgrade, restart all nodes without it.
     """
 
     node_id: int
@@ -109,20 +105,6 @@ class NodeConfig:
             raise ValueError(f"purge_seconds = {self.purge_seconds}: must be from 0 to {1 << 32}")
         if not self.check_seconds >= 0:
             raise ValueError(f"check_seconds = {self.check_seconds}: must be 0 or more")
-
-    def as_server(self) -> Any:  # noqa: ANN401 - the library does not know the server's types
-        """Return the equivalent server configuration, a `rafterd.config.schema.Config`.
-
-        This loads the server's schema. The library itself never calls it.
-        """
-        schema = import_module("rafterd.config.schema")
-        own = self.host_config()
-        extended = {
-            "node": schema.NodeSection(**asdict(own.node)),
-            "client": schema.ClientSection(),
-            "cluster": schema.ClusterSection(**asdict(own.cluster)),
-        }
-        return schema.Config(**asdict(own) | extended)
 
     def host_config(self) -> HostConfig:
         """Return the settings of the node, in the sections that the server's configuration has."""

@@ -32,8 +32,6 @@ class Integrity:
 
     def __init__(self, node: int, gossip: Gossip, tell: Callable[[ReplicasDiffer], None]) -> None:
         self.differences: dict[int, str] = {}
-        self.may_differ: dict[int, bool] = {}
-        """Whether a group's last comparison had the hash of 0.6.0, which covers returned values."""
         self._pending: dict[int, tuple[float, ReplicasDiffer]] = {}
         self._node = node
         self._gossip = gossip
@@ -90,8 +88,7 @@ class Integrity:
     def needs_check(self, replica: Replica) -> bool:
         """Tell whether results differ, and no check has reported that yet."""
         group, gossip = replica.group, self._gossip
-        is_known = group in self.differences or self.may_differ.get(group)
-        if is_known or len(self.compare_results(replica)) < 2:
+        if group in self.differences or len(self.compare_results(replica)) < 2:
             return False
         return gossip.digests.get(group, (0, 0))[0] < gossip.results[group][0]
 
@@ -105,9 +102,6 @@ class Integrity:
         if leader and replica.node.node_id in leader.repairing:
             return False
         sets = self.compare_results(replica)
-        if len(sets) > 1 and self.may_differ[replica.group]:
-            _, equal, missing = self.compare(replica)  # only the states can tell
-            sets = [] if self._node in missing else equal
         if self._gossip.outcomes.get(replica.group) is not None:
             sets += self._compare_outcomes(replica, self._gossip.digests[replica.group][0])
         if not sets:
@@ -165,7 +159,6 @@ class Integrity:
     def forget(self, group: int) -> None:
         """Drop the results of a deleted group, since its number may be reused."""
         self.differences.pop(group, None)
-        self.may_differ.pop(group, None)
         self._pending.pop(group, None)
 
     def _report(self, group: int) -> None:

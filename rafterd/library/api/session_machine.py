@@ -7,7 +7,7 @@ A command is `(kind, argument, …)`:
     (COMMAND, command)              for the machine of the user
     (WANT, node, address, role)     what a node is to be in this group
     (FOUND, members)                who bootstrapped the group
-    (FOUND, "")                     compute a digest; older versions ignore it
+    (FOUND, "")                     compute a digest
 
 At an entry without batches, a replicated class reports a hash of which calls have raised.
 
@@ -309,12 +309,12 @@ class SessionMachine(ServedMachine):
         """Compute the digest. An object only freezes its state here, and is hashed later."""
         machine: Any = self.machine
         is_replay = self._index < self._stored_index or (self.verifier and self.verifier.expected)
-        if is_replay or not self.has_digest:
+        if is_replay or not self.has_digest or (self.is_observed and not machine.shares_digest()):
             return
         try:
             if self.is_observed:
                 work = yield from machine.freeze_for_digest()
-                self._digests.add(work, partial(self._tell_digest, self._index, machine.outcomes()))
+                self._digests.add(work, partial(self._tell_digest, self._index, machine.results()))
             else:
                 self._tell_digest(self._index, None, machine.digest())
         except _ERRORS:

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from rafter_core.features import STAMPS_LEVEL
-from rafterd.library.api.session_machine import ROLE
 from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.catalog.records import GroupIdentity, GroupRecord, Stage
 from rafterd.multiraft.host.group_host import GroupHost
@@ -68,9 +66,7 @@ class Targets:
         if self.identities.get(group, identity) != identity:
             router.abandon(group)
         self.identities[group] = identity
-        # A first replica of `open_group` may have peers that cannot decode a stamp.
-        is_plain = not identity.token and record.replica == self._node
-        router.set_epoch(group, 0 if is_plain else identity.stamp)
+        router.set_epoch(group, identity.stamp)
 
     def forget(self, group: int) -> None:
         """Fail the requests for a deleted group."""
@@ -95,12 +91,6 @@ class Targets:
             return False
         if request.epoch:
             return request.epoch == identity.stamp
-        sender = request.origin[0]
-        level = self._host.registry.feature_level_of(sender) or 0
-        if not level or (level >= STAMPS_LEVEL and identity.token):
-            return not identity.token
-        record = self._gossip.record_of(sender, group)
-        if record is not None and record.identity == identity:
-            return True
-        # Before a rebuild, an older version asks the group that it is about to join.
-        return all(command[0] == ROLE for command in request.batch.commands)
+        # With 0.8.0, the first replicas of `open_group` send no stamp.
+        record = self._gossip.record_of(request.origin[0], group)
+        return not identity.token and record is not None and record.identity == identity

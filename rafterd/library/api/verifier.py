@@ -19,8 +19,7 @@ SLICE_SECONDS: Final = 0.002
 class Verifier:
     """Follows the entries of an `ObjectMachine`, on the thread that applies them.
 
-    `on_calls()` hears of entries with commands, and `on_compare(index, hash, may_differ)` of
-    comparisons.
+    `on_calls()` hears of entries with commands, and `on_compare(index, hash)` of comparisons.
     """
 
     def __init__(
@@ -29,7 +28,7 @@ class Verifier:
         machine: Any,  # noqa: ANN401 - a layer above
         file: ResultFile,
         on_calls: Callable[[], object],
-        on_compare: Callable[[int, int, bool], object],
+        on_compare: Callable[[int, int], object],
     ) -> None:
         self.machine = machine
         self.expected = file.read(group)
@@ -72,7 +71,7 @@ class Verifier:
         """Report the hash of the results so far."""
         self.is_compared = True
         if self.expected is None and (results := self.machine.results()) is not None:
-            self._on_compare(index, results, self.machine.hashes_results)
+            self._on_compare(index, results)
 
     def restored(self, index: int) -> None:
         """Continue after a snapshot."""

@@ -1,7 +1,8 @@
 """A node with a class and the ready types: `python objects_node.py NODE FIRST_PORT DIRECTORY`.
 
 It also runs with rafter 0.4.0. With a fourth argument it is a client of that node instead, which
-works until its input ends, and then prints what the groups have acknowledged.
+works until its input ends, at least for one round, and then prints what the groups have
+acknowledged.
 """
 
 import contextlib
@@ -111,7 +112,7 @@ def work(client, prefix, is_over):
     done = {"added": [], "set": [], "put": [], "got": [], "tokens": []}
     notes = SyncDict(client.group(2), Note) if HAS_MODELS else None
     for count in range(sys.maxsize):
-        if is_over.wait(0.02):
+        if done["got"] and is_over.wait(0.02):
             break
         name = f"{prefix}{count}"
         with contextlib.suppress(NotExecuted, OutcomeUnknown, TimeoutError):

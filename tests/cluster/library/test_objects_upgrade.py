@@ -1,4 +1,4 @@
-"""Replicated objects of earlier releases are upgraded node by node."""
+"""Replicated objects are upgraded from 0.8.0 node by node, and from earlier releases at once."""
 
 import contextlib
 import json
@@ -19,8 +19,6 @@ from tests.cluster.releases import RELEASES, ROOT, packages_of
 from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
-RELEASE_8 = "de55472807af65c4d3716ca96e1909c9baeda364"
-
 
 def eventually(condition, what):
     def is_met():
@@ -31,86 +29,58 @@ def eventually(condition, what):
     wait_for(is_met, what, 90)
 
 
-def take_back_a_held_upgrade(restart, old, client, level):
-    for node in 1, 2, 3:
-        restart(ROOT, node, hold_upgrade=True)
-    held = [each for each in client.status() if level < 7 or each.group == 2]  # with new rules
-    assert all("restart node 1, node 2, node 3" in each.warning for each in held)
-    with pytest.raises(Unsupported, match="hold_upgrade"):
-        proxy(DictState2, client.group(2)).skip_to(0)
-    for node in 1, 2, 3:
-        restart(old, node, is_killed=node == 2)
-        if node == 1:  # it gets the snapshots of this release
-            for group in 1, 2, 3, 4:
-                client.rebuild_group(group)
-    for node in 1, 2, 3:
-        restart(ROOT, node, hold_upgrade=True)
+class Nodes:
+    """Three nodes and their workers, whose data begins with the release of a feature level."""
 
+    def __init__(self, stack, path, level):
+        self.old, self.port = packages_of(RELEASES[level], path / "old"), free_ports(3)
+        self.stack, self.path, self.level = stack, path, level
+        self.program = shutil.copy(objects_node.__file__, path)
+        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # a short path
+        self.clients = {
+            n: stack.enter_context(NodeClient(self.directory / f"s{n}")) for n in (1, 2, 3)
+        }
+        self.running = {node: self.start(self.old, node) for node in self.clients}
 
-@pytest.mark.timeout(400)
-@pytest.mark.parametrize(
-    ("level", "is_held"),
-    [
-        (4, False),
-        *(
-            pytest.param(*each, marks=pytest.mark.long)
-            for each in [(5, False), (6, False), (6, True), (7, True)]
-        ),
-    ],
-)
-def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is_held):
-    commit = RELEASE_8 if level == 7 else RELEASES[level]
-    old, port = packages_of(commit, tmp_path / "old"), free_ports(3)
-    program = shutil.copy(objects_node.__file__, tmp_path)
-    with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # for short paths
-        clients = {n: stack.enter_context(NodeClient(directory / f"s{n}")) for n in (1, 2, 3)}
+    def start(self, code, node, *more, stderr=None, **settings):
+        variables = {"FIRST_LEVEL": str(self.level), "SETTINGS": json.dumps(settings)}
+        process = subprocess.Popen(
+            [sys.executable, self.program, str(node), str(self.port), self.directory, *more],
+            cwd=self.path, env=os.environ | variables | {"PYTHONPATH": str(code)},
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr,
+        )  # fmt: skip
+        self.stack.enter_context(process)
+        self.stack.callback(process.kill)
+        return process
 
-        def start(code, node, *more, **settings):
-            variables = {"FIRST_LEVEL": str(level), "SETTINGS": json.dumps(settings)}
-            process = subprocess.Popen(
-                [sys.executable, program, str(node), str(port), directory, *more], cwd=tmp_path,
-                env=os.environ | variables | {"PYTHONPATH": str(code)},
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            )  # fmt: skip
-            stack.enter_context(process)
-            stack.callback(process.kill)
-            return process
+    def names(self, node):
+        return proxy(Ledger, self.clients[node].group(1), timeout=30).names()
 
-        def names(node):
-            return proxy(Ledger, clients[node].group(1), timeout=30).names()
+    def check_progress(self, node, members=(1, 2, 3)):
+        eventually(lambda: len(self.clients[node].status()) == 4, "the groups are open")
+        eventually(lambda: self.names(node), "a first entry")
+        count = len(self.names(node))
+        eventually(lambda: len(self.names(node)) > count + 3, "the load continues")
+        for group in map(self.clients[node].group, (1, 2, 3, 4)):
+            assert group.check().equal == [[*members]]
+            group.snapshot()
 
-        def check_progress(node):
-            eventually(lambda: len(clients[node].status()) == 4, "the groups are open")
-            eventually(lambda: names(node), "a first entry")
-            count = len(names(node))
-            eventually(lambda: len(names(node)) > count + 3, "the load continues")
-            for group in map(clients[node].group, (1, 2, 3, 4)):
-                assert group.check().equal == [[1, 2, 3]]
-                group.snapshot()
+    def restart(self, code, node, is_killed=False, **settings):
+        if is_killed:
+            self.running[node].kill()
+        self.running[node].communicate()
+        self.running[node] = self.start(code, node, **settings)
+        self.check_progress(node)
 
-        def restart(code, node, is_killed=False, **settings):
-            if is_killed:
-                nodes[node].kill()
-            nodes[node].communicate()
-            nodes[node] = start(code, node, **settings)
-            check_progress(node)
-
-        nodes = {node: start(old, node) for node in clients}
-        workers = [start(old, 1, "old"), start(ROOT, 2, "new")]
-        check_progress(1)
-        if is_held:
-            take_back_a_held_upgrade(restart, old, clients[1], level)
-        for node, code in (1, ROOT), (1, old), (1, ROOT), (2, ROOT), (3, ROOT):
-            restart(code, node)
-
-        SyncDict(clients[1].group(2), int, timeout=30).set("kept", 1, keep_ttl=True)
+    def check_finalized(self, done):
+        """Use the newest commands, and find all that the groups have acknowledged to workers."""
+        client = self.clients[3]
+        proxy(DictState2, client.group(2), timeout=60).skip_to(0)
         waiting = LocksState.acquire_or_wait.encode("other", b"me", 1)
-        eventually(lambda: clients[1].group(3).propose(waiting)[0] == 0, "locks have lines")
+        eventually(lambda: client.group(3).propose(waiting)[0] == 0, "locks have lines")
         with pytest.raises(KeyError):
-            proxy(Ledger, clients[3].group(1), timeout=30).remove("nothing")
-        done = [json.loads(worker.communicate()[0]) for worker in workers]
-        found, jobs = {*names(3)}, SyncQueue(clients[3].group(4), str, timeout=30)
+            proxy(Ledger, client.group(1), timeout=30).remove("nothing")
+        found, jobs = {*self.names(3)}, SyncQueue(client.group(4), str, timeout=30)
         got = {name for each in done for name in each["got"]}
         while any(jobs.size()):
             with contextlib.suppress(TimeoutError):
@@ -119,17 +89,65 @@ def test_a_class_and_the_ready_types_are_upgraded_under_load(tmp_path, level, is
         assert not any(name.startswith("invalid") for name in found)
         for each in done:
             assert {*each["added"]} <= found
-            numbers = SyncDict(clients[3].group(2), int, timeout=30, undecodable="skip")
+            numbers = SyncDict(client.group(2), int, timeout=30, undecodable="skip")
             assert {*each["set"]} <= numbers.items().keys()
             assert {*each["put"]} <= got
             assert each["tokens"] == sorted({*each["tokens"]}) != []
-        if level > 5:  # each worker has read the models of the other release
-            assert [each["senders"] for each in done] == [["new", "old"]] * 2
         assert {*done[0]["tokens"]}.isdisjoint(done[1]["tokens"])
 
-        if level == 7:  # classes have had no new rules since
-            return
-        nodes[3].communicate()
-        start(old, 3)
-        eventually(lambda: clients[3].group(1).status().failure, "the old release stops")
-        assert names(1)
+
+def result_of(worker):
+    return json.loads(worker.communicate()[0])
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_held_upgrade_from_0_8_0_is_taken_back_and_then_finalized_under_load(stack, tmp_path):
+    nodes = Nodes(stack, tmp_path, 7)
+    old, client = nodes.old, nodes.clients[1]
+    workers = [nodes.start(old, 1, "old"), nodes.start(ROOT, 2, "new")]
+    nodes.check_progress(1)
+    for node in 1, 2, 3:
+        nodes.restart(ROOT, node, hold_upgrade=True)
+    assert all("restart node 1, node 2, node 3" in each.warning for each in client.status())
+    with pytest.raises(Unsupported, match="hold_upgrade"):
+        proxy(DictState2, client.group(2)).skip_to(0)
+    for node in 1, 2, 3:
+        nodes.restart(old, node, is_killed=node == 2)
+        if node == 1:  # it gets the snapshots of this release
+            for group in 1, 2, 3, 4:
+                client.rebuild_group(group)
+    for node in 1, 2, 3:
+        nodes.restart(ROOT, node)
+    done = [*map(result_of, workers)]
+    nodes.check_finalized(done)
+    assert [each["senders"] for each in done] == [["new", "old"]] * 2, "both read all models"
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("level", [5, *(pytest.param(n, marks=pytest.mark.long) for n in (4, 6))])
+def test_a_majority_serves_the_data_of_an_earlier_release_and_refuses_its_nodes(
+    stack, tmp_path, level
+):
+    nodes = Nodes(stack, tmp_path, level)
+    done = [result_of(nodes.start(nodes.old, 1, "old"))]
+    with pytest.raises(GroupError, match="upgrade the node"):
+        nodes.clients[1].status()
+    for node in 1, 2:
+        nodes.running[node].communicate()
+    log = tmp_path / "log"
+    with log.open("wb") as file:
+        nodes.running |= {node: nodes.start(ROOT, node, stderr=file) for node in (1, 2)}
+    worker = nodes.start(ROOT, 2, "new")
+    nodes.check_progress(1, members=(1, 2))
+    wait_for(lambda: "0.8.0" in log.read_text(), "the log says how to upgrade node 3", 90)
+    refused = nodes.start(nodes.old, 1, "refused", stderr=subprocess.PIPE)
+    assert b"restart the client" in refused.communicate()[1]
+    nodes.restart(ROOT, 3)
+    nodes.check_finalized([*done, result_of(worker)])

@@ -3,16 +3,22 @@
 # ruff: noqa: RUF012
 
 import asyncio
+import contextlib
 import importlib.util
 import sys
 import textwrap
+import zlib
 from dataclasses import dataclass
 from decimal import Decimal
 from types import SimpleNamespace
 
 import msgspec
+import pytest
 
 from rafterd.objects import Async, Method, ObjectMachine, command, query, replicated, version
+from rafterd.objects.agreements import Terms
+from rafterd.objects.model_json import to_json
+from rafterd.objects.models import image_of
 
 PRELUDE = "from dataclasses import dataclass, field\nfrom rafterd.objects import *\n"
 
@@ -83,10 +89,11 @@ class Bank2(Bank):
 class Replica:
     """A machine that has started, with a clock that the test sets, and its log."""
 
-    def __init__(self, cls, *, beside_old_release=False, beside_release_5=False):
+    def __init__(self, cls, *, release=None):
+        """With `release`, its log begins with the rules of 0.4.0, 0.5.0 or 0.6.0."""
         self.cls, self.machine, self.now, self.log = cls, ObjectMachine(cls), 1000.0, []
-        others = [without_details(self.machine)] * beside_old_release
-        self.settle(*others, *[as_release_5(self.machine)] * beside_release_5)
+        with planning_as(release) if release else contextlib.nullcontext():
+            self.settle()
 
     def __call__(self, method, *args, **kwargs):
         request = method.encode(*args, **kwargs)
@@ -118,28 +125,33 @@ class Replica:
         self.cls, self.machine = cls, machine
 
 
-def without_details(machine):
-    """Return a machine's program as rafter 0.4.0 describes it."""
-    offers = msgspec.msgpack.decode(machine.describe_program())
-    del offers[-1]
-    for offer in offers.values():
-        offer[1] = [key for key in offer[1] if "_or_wait#" not in key]
-    return msgspec.msgpack.encode(offers)
+@contextlib.contextmanager
+def planning_as(release):
+    """Have leaders write the agreements of 0.4.0, 0.5.0 or 0.6.0, to get the logs of those."""
+    present = Terms._agreement
+
+    def agreement(terms, number, layout, commands, rules):
+        if rules and release == 4:
+            layout, rules = terms.versions[number].basic_layout, None
+            commands = {key for key in commands if "_or_wait#" not in key}
+        elif rules:
+            is_verified = rules.is_verified and release == 6
+            rules = msgspec.structs.replace(rules, is_verified=is_verified, ignores_results=False)
+        return present(terms, number, layout, commands, rules)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Terms, "_agreement", agreement)
+        patch.setattr(Terms, "plan_current_rules", lambda _: None)
+        yield
 
 
-def as_release_5(machine):
-    """Return a machine's program as rafter 0.5.0 describes it."""
-    return without_flag(as_release_6(machine), "is_verified")
-
-
-def as_release_6(machine):
-    return without_flag(machine.describe_program(), "ignores_results")
-
-
-def without_flag(program, name):
-    offers = msgspec.msgpack.decode(program)
-    offers[-1][1] = [offers[-1][1][0].replace(f',"{name}":true', "")]
-    return msgspec.msgpack.encode(offers)
+def as_release_6_stored(model):
+    """Return a model as 0.6.0 has stored it: its JSON, then its image in whitespace."""
+    text, image = to_json(model).encode(), msgspec.msgpack.encode(image_of(model))
+    deflater = zlib.compressobj(wbits=-13, zdict=text[:4096])
+    deflated = deflater.compress(image) + deflater.flush()
+    blanks = bytes(b" \t\r\n"[each >> at & 3] for each in deflated for at in (6, 4, 2, 0))
+    return msgspec.msgpack.encode(text + b"\n" + blanks)
 
 
 def module_of(text, directory):

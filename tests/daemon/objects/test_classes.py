@@ -34,7 +34,6 @@ from tests.daemon.objects.kit import (
     Overdrawn,
     Replica,
     agree,
-    as_release_5,
     restored,
 )
 
@@ -108,7 +107,7 @@ def test_the_simulator_is_told_of_an_object_in_two_places_only_if_a_snapshot_sep
     machine = Replica(Loose).machine
     machine.state.lists = [[1]] * 2
     machine.comparable()
-    machine = Replica(Loose, beside_old_release=True).machine
+    machine = Replica(Loose, release=4).machine
     machine.state.lists = [[1]] * 2
     with pytest.raises(ValueError, match="two places"):
         machine.comparable()
@@ -264,7 +263,6 @@ def test_a_group_that_starts_without_a_member_uses_no_version_that_it_may_lack()
     new, late, complete = ObjectMachine(Bank2), ObjectMachine(Bank), ObjectMachine(Bank2)
     late.apply([agree(new, ObjectMachine(Bank2), absent=1)])
     assert new.apply([DEPOSIT]) == late.apply([DEPOSIT])
-    assert b"ignores_results" in agree(new, late)
     assert (agree(new, late), new.query("version")) == (None, 1)
     agree(complete, ObjectMachine(Bank2))
     assert (new.query("version"), complete.query("version")) == (1, 2)
@@ -295,7 +293,7 @@ def test_the_stored_form_of_a_class_does_not_change():
     assert Bank.deposit.decode(reply) == Account(2, {"new"})
 
 
-def test_a_log_of_release_5_gives_its_snapshot_and_its_digest():
+def test_a_log_of_release_5_gives_its_snapshot_and_no_digest():
     stored = base64.b64decode(
         "eNrtkj1v01AUhpOgio0JCcGUOhtNgz/i+GMqv6A/oIqs43uPI1eOHd17TYeoQiDEiuoW9qiUFAnRMvAHUDplYAV+"
         "BTsL1/FHK8rQFYl7J7/P8Tmv7nmzw2y59WqrkZ+L5rfsBEYM8ajRfHEKhCRpLPj3DRoSscMF6zIkCaM7PkQQE3TD"
@@ -310,8 +308,8 @@ def test_a_log_of_release_5_gives_its_snapshot_and_its_digest():
     bank.log, snapshot = msgspec.msgpack.decode(zlib.decompress(stored))
     bank.replay(Bank)
     assert b"".join(bank.machine.snapshot().chunks()) == snapshot
-    assert bank.machine.digest() == 5105408085477275512
+    assert not bank.machine.shares_digest(), "a peer with 0.8.0 computes another"
     bank.restart()
     bank.settle()
     assert bank(Bank.deposit, "a").balance == 6
-    assert not bank.machine.accepts_program(as_release_5(bank.machine))
+    assert bank.machine.shares_digest()

@@ -381,7 +381,7 @@ class Next(Till):
 
 
 def test_an_added_attribute_begins_alike_after_a_replay_and_after_a_snapshot(edited):
-    call = Replica(edited(), beside_old_release=True)
+    call = Replica(edited(), release=4)
     call.settle()
     call(call.cls.pay, 100)
     new = edited(

@@ -20,7 +20,7 @@ import pytest
 import pytz
 
 from rafterd.objects import InvalidArgument, ObjectMachine, command, fields, query, undo, version
-from tests.daemon.objects.kit import Replica, as_release_5
+from tests.daemon.objects.kit import Replica, planning_as
 from tests.support.scale import scaled
 
 ZONES = [timezone(timedelta(hours=9)), timezone(timedelta(0), "Z"), ZoneInfo("Europe/Oslo"), None]
@@ -206,14 +206,12 @@ def test_arguments_and_results_keep_their_time_zones(n):
     assert repr(call(Calendar.get)) == repr({"first": moment(n)})
 
 
-def test_a_zone_is_left_out_while_a_member_runs_the_old_release():
-    call, request = (
-        Replica(Calendar, beside_old_release=True),
-        Calendar.plan.encode([Job(moment(0))]),
-    )
+def test_a_log_of_release_4_refuses_a_zone_until_its_rules_are_replaced():
+    call = Replica(Calendar, release=4)
     with pytest.raises(InvalidArgument):
-        Calendar.plan.decode(reply := call.apply(request))
-    assert "utc" in Calendar.plan.decode(call.apply(Calendar.plan._adapted(request, reply)))
+        call(Calendar.plan, [Job(moment(0))])
+    call.apply(call.machine.due_before_writes())
+    assert call(Calendar.plan, [Job(moment(0))]) == repr(moment(0))
 
 
 def test_a_result_with_sets_keeps_the_order_of_its_dicts():
@@ -292,10 +290,11 @@ def test_an_object_in_several_places_stays_one_in_the_next_version(body):
 
 
 def test_a_version_of_release_5_still_separates_objects():
-    call = Replica(Board, beside_release_5=True)
+    call = Replica(Board, release=5)
     call(Board.step, 0)
     call.restart(version(2, previous=Board)(type("Next", (Board,), {})))
-    call.settle(as_release_5(call.machine))
+    with planning_as(5):
+        call.settle()
     assert call.machine.state.last is not call.machine.state.by_name["0"]
 
 

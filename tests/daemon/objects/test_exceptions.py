@@ -87,17 +87,17 @@ def test_an_undeclared_exception_reaches_the_caller_and_is_undone(error, arrives
     "error",
     [MemoryError(), ImportError(), UserWarning(), OSError(errno.ENOSPC, "full"), SystemExit()],
 )
-def test_some_exceptions_stop_the_replica_only_while_a_member_runs_release_5(error):
+def test_some_exceptions_stop_the_replica_only_in_a_log_of_release_5(error):
     Faulty.ERRORS += [error] * 2
     with pytest.raises(type(error)):
-        Replica(Faulty, beside_release_5=True).apply(Faulty.add.encode("a"))
+        Replica(Faulty, release=5).apply(Faulty.add.encode("a"))
     call = Replica(Faulty)
     assert type(error).__name__.encode() in call.apply(Faulty.add.encode("a"))[1]
     assert call(Faulty.get) == []
 
 
-def test_an_exception_stops_the_replica_while_a_member_runs_the_old_release():
-    call = Replica(BankWithClose, beside_old_release=True)
+def test_an_exception_stops_the_replica_in_a_log_of_release_4():
+    call = Replica(BankWithClose, release=4)
     request = BankWithClose.close.encode("a")
     with pytest.raises(KeyError):
         call.apply(request)

@@ -2,12 +2,14 @@
 
 import asyncio
 
+import msgspec
 import pytest
 
 from rafterd.objects import Dict, DictState2, ObjectMachine, Unsupported, proxy
+from rafterd.objects.replies import RETURNED
 from rafterd.prometheus import NodeCollector
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Bank, Bank2, Replica, agree
+from tests.daemon.objects.kit import Bank, Bank2, agree
 
 
 def held(cls):
@@ -16,20 +18,39 @@ def held(cls):
     return machine
 
 
-def test_one_member_holds_the_rules_of_a_class_also_while_it_is_down():
-    leader, follower = ObjectMachine(Bank), held(Bank)
-    assert b"after 0.6.0" not in agree(leader, follower)
-    assert agree(leader, follower) is agree(leader, absent=1) is None
+def settle(*machines, absent=0):
+    while agree(*machines, absent=absent):
+        pass
+
+
+def has_new_command(machine):
+    return machine.apply([DictState2.skip_to.encode(0)])[0][0] == RETURNED
+
+
+def test_one_member_holds_a_new_command_also_while_it_is_down():
+    leader, follower = ObjectMachine(DictState2), held(DictState2)
+    settle(leader, follower)
+    settle(leader, absent=1)
+    assert not has_new_command(leader)
     follower.holds_upgrade = False
+    settle(leader, follower)
+    assert has_new_command(leader)
+    assert not leader.is_held_by(held(DictState2).describe_program()), "that hold comes too late"
+
+
+def test_a_hold_keeps_neither_the_rules_of_0_6_0_nor_a_version_of_the_class():
+    leader, follower = held(Bank2), held(Bank2)
     assert b"after 0.6.0" in agree(leader, follower)
+    assert leader.query("version") == 2
+    assert b"is_held" not in follower.describe_program(), "to a leader with 0.8.0, that means 0.6.0"
 
 
-def test_a_hold_that_comes_too_late_is_not_reported_and_blocks_no_version_of_the_class():
-    replica, late = Replica(Bank), held(Bank2).describe_program()
-    replica.restart(Bank2)
-    replica.settle(late)
-    assert replica.machine.query("version") == 2
-    assert not replica.machine.is_held_by(late)
+def test_the_hold_of_a_member_with_0_8_0_is_ignored():
+    offers = msgspec.msgpack.decode(held(Bank).describe_program())
+    offers[-1][1] = [offers[-1][1][0].replace('"held_level":7', '"is_held":true')]
+    leader, program = ObjectMachine(Bank), msgspec.msgpack.encode(offers)
+    assert not leader.is_held_by(program)
+    assert b"after 0.6.0" in leader.plan_command({1: leader.describe_program(), 2: program})[1]
 
 
 @with_nodes

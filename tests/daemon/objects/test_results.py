@@ -9,9 +9,7 @@ import re
 import shutil
 import uuid
 from collections import OrderedDict
-from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, datetime
-from decimal import Decimal
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -19,9 +17,8 @@ import pytest
 from rafterd import GroupFailed, ReplicasDiffer
 from rafterd.library.api import held_replies, session_machine
 from rafterd.objects import ObjectMachine, command, proxy, query, replicated, same_as, undo
-from rafterd.objects.hashes import hash_of
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import Replica, agree, as_release_6, create, without_flag
+from tests.daemon.objects.kit import Replica, agree, create
 from tests.support.waiting import until, wait_for
 
 
@@ -281,58 +278,30 @@ def test_a_result_that_varies_survives_an_undo_and_a_replay(monkeypatch):
     assert call.machine.results() == before
 
 
-@contextlib.contextmanager
-def rules_of_release_6():
-    describe = ObjectMachine.describe_program
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            ObjectMachine, "describe_program",
-            lambda self: without_flag(describe(self), "ignores_results"),
-        )  # fmt: skip
-        yield
+def test_a_class_starts_with_the_present_rules_although_a_member_is_absent():
+    assert b"after 0.6.0" in agree(ObjectMachine(Till), absent=1)
 
 
-def test_the_hash_of_release_6_is_kept_until_all_members_are_known_to_be_newer():
-    one = ObjectMachine(Till)
-    assert b"0.6.0" not in agree(one, absent=1)
-    assert one.plan_command({1: one.describe_program(), 2: as_release_6(one)}) is None
-    one.apply([Till.pay.encode(100)])
-    assert one.results() == 6589780480882914180  # as 0.6.0 has computed it
-    assert one.accepts_program(as_release_6(one))
-    assert b"after 0.6.0" in agree(one)
-    assert not one.accepts_program(as_release_6(one))
-    assert one.plan_command({1: one.describe_program(), 2: as_release_6(one)}) is None
-
-
-@with_nodes
-async def test_the_mark_of_release_6_refuses_no_start(nodes):
-    shop = shop_with(uuid.uuid4)
-    with rules_of_release_6():
-        await proxy(shop, await start(nodes, shop), timeout=30).sell(1)
-    await crash(nodes)
-    assert (await proxy(shop, await start(nodes, shop), timeout=30).sell(1)).startswith("2 ")
+def test_the_hash_of_release_6_refuses_no_start_and_is_replaced():
+    old, new = Replica(Till, release=6), Replica(Till)
+    old(Till.pay, 100)
+    old.machine.require_results(6589780480882914180)  # as 0.6.0 has computed it
+    assert old.machine.results() is None
+    assert b"after 0.6.0" in agree(old.machine, absent=1)
+    assert old.machine.results() == new.machine.results() == 0
 
 
 @pytest.mark.slow
 @with_nodes
-async def test_a_replica_with_other_results_runs_before_and_after_the_switch_of_rules(nodes):
+async def test_a_replica_with_other_results_keeps_running(nodes):
     peers, shops = (1, 2, 3), {1: shop_with(str), 2: shop_with(str), 3: shop_with(int)}
-
-    async def sell_and_compare():
-        before = groups[2].status().commit_index
-        await proxy(shops[1], groups[0], timeout=30).sell(1)
-        await until(lambda: nodes[3].runtime.gossip.results.get(1, (0, 0))[0] > before)
-        assert (await groups[2].check()).equal == [[1, 2, 3]]
-        assert not any(each.status().failure or each.status().warning for each in groups)
-
-    with rules_of_release_6():
-        groups = await asyncio.gather(*(start(nodes, shops[n], n, peers) for n in peers))
-    await sell_and_compare()
-    for n in reversed(peers):
-        await nodes.stop(n)
-        groups[n - 1] = await start(nodes, shops[n], n, peers)
+    groups = await asyncio.gather(*(start(nodes, shops[n], n, peers) for n in peers))
     await until(lambda: nodes[3].runtime.upkeep.compares(1))
-    await sell_and_compare()
+    before = groups[2].status().commit_index
+    await proxy(shops[1], groups[0], timeout=30).sell(1)
+    await until(lambda: nodes[3].runtime.gossip.results.get(1, (0, 0))[0] > before)
+    assert (await groups[2].check()).equal == [[1, 2, 3]]
+    assert not any(each.status().failure or each.status().warning for each in groups)
 
 
 def counter_with(node, short_nodes):
@@ -372,15 +341,6 @@ async def test_an_exception_of_the_leader_alone_is_not_the_result(nodes, threade
 
 
 @pytest.mark.slow
-@with_nodes
-async def test_a_replica_that_alone_raises_also_stops_under_the_rules_of_release_6(nodes):
-    with rules_of_release_6():
-        _, counter = await start_counters(nodes, (1, 2, 3), {3})
-    await counter.add()
-    await until(lambda: "not on the majority" in nodes[3].runtime.status(1).failure)
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(("peers", "short"), [((1, 2, 3), {1, 2, 3}), ((1, 2), {2})])
 @with_nodes
 async def test_an_exception_arrives_once_the_voters_have_compared(nodes, monkeypatch, peers, short):
@@ -395,23 +355,3 @@ async def test_an_exception_arrives_once_the_voters_have_compared(nodes, monkeyp
                 await counter.add()
 
     await asyncio.gather(*(fail_often() for _ in range(10)))
-
-
-@dataclass
-class Receipt:
-    total: float
-    tags: set[str]
-
-
-def test_equal_results_have_one_hash_that_never_changes():
-    added = [("note", str, ""), ("items", list, field(default_factory=list))]
-    later = make_dataclass("Later", added, bases=(Receipt,))
-    moment = datetime(2030, 1, 1, tzinfo=UTC)
-    results = [
-        {"a": Receipt(1, {"x", "y"}), "b": [moment, Decimal("1.5"), None]},
-        {"b": (moment, Decimal("1.5"), None), "a": later(1.0, {"y", "x"})},
-    ]
-    assert {hash_of(each, frozenset()) for each in results} == {15011288555652768888}
-    others = [[1, [2]], [[1], 2], [1, 2], [1, 2, 2], {1: 2}, {2: 1}, {1: 2, 3: 4}, {1: 4, 3: 2}]
-    others += ["1", 1, later(1, set(), "a"), Receipt(1, set())]
-    assert len({hash_of(each, frozenset()) for each in others}) == len(others)

@@ -16,9 +16,8 @@ import pytest
 from pydantic import AfterValidator, BaseModel, Field, SecretStr, create_model
 
 from rafterd.objects import DictState2, InvalidArgument, Put, SyncDict, UndecodableValue
-from rafterd.objects.shapes import Shape
 from rafterd.objects.values import Values
-from tests.daemon.objects.kit import Local
+from tests.daemon.objects.kit import Local, as_release_6_stored
 
 
 def stored(value, kind=None, reader=None):
@@ -262,7 +261,7 @@ def test_an_error_names_the_field_and_never_the_value(kind):
     record = make_dataclass("Login", [("token", kind)])
     forms = (
         Values(login).pack(login(token=SECRET)),
-        Shape(login, "0.6.0").encode(login(token=SECRET)),
+        as_release_6_stored(login(token=SECRET)),
         msgspec.msgpack.encode(f'{{"token":"{SECRET}"}}'),
     )
     for packed in forms:

@@ -87,8 +87,8 @@ def test_the_line_of_a_queue_is_bounded_and_has_as_many_turns_as_messages(monkey
     assert call.machine.state._lines == lines.Lines()
 
 
-def test_there_are_no_lines_while_a_member_runs_the_old_release():
-    call = Replica(LocksState, beside_old_release=True)
+def test_a_log_of_release_4_has_no_lines():
+    call = Replica(LocksState, release=4)
     assert b"_lines" not in b"".join(call.machine.snapshot().chunks())
     with pytest.raises(Unsupported):
         join(call, b"a")

@@ -70,7 +70,7 @@ def test_offline_commands_use_the_stored_number(tmp_path: Path, stored: int, sho
 
 def test_the_library_keeps_its_cluster_id(tmp_path: Path) -> None:
     config = NodeConfig(node_id=1, data=tmp_path, peers={1: "127.0.0.1:17379"})
-    assert config.as_server().cluster.groups == 8
+    assert config.host_config().cluster.groups == 8
 
 
 def test_only_an_unused_directory_changes_its_cluster(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ async def test_each_shared_wait_ends_on_its_own(nodes, path):
 
 @pytest.mark.parametrize(
     ("name", "value"),
-    [("WAITING_CONNECTIONS_MAX", 2), ("SHARED_WAITS_MAX", 2), ("SHARE", "as in 0.5.0")],
+    [("WAITING_CONNECTIONS_MAX", 2), ("SHARED_WAITS_MAX", 2)],
 )
 @with_nodes
 async def test_waits_that_the_node_refuses_poll(nodes, path, monkeypatch, name, value):

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from rafterd.config.check import check_config
 from rafterd.library.api.config import NodeConfig, Tls
 
 PEERS = {1: "127.0.0.1:5001", 2: "127.0.0.1:5002"}
@@ -17,14 +16,13 @@ def make(**changes: Any) -> NodeConfig:
     return NodeConfig(**{"node_id": 1, "peers": PEERS, "data": Path("data"), **changes})
 
 
-def test_the_server_would_take_the_same_configuration() -> None:
+def test_a_node_announces_its_address_among_the_peers_wherever_it_listens() -> None:
     tls = Tls(certificate=Path("a"), key=Path("b"), authority=Path("c"))
     for config in (make(), make(listen="0.0.0.0:5001", tls=tls)):
-        server = config.as_server()
-        assert check_config(server) == []
-        assert server.node.id == 1
-        assert {node: str(address) for node, address in server.nodes.items()} == PEERS
-        assert str(server.peer_address) == PEERS[1], "where the others are told to connect to"
+        host = config.host_config()
+        assert host.node.id == 1
+        assert {node: str(address) for node, address in host.nodes.items()} == PEERS
+        assert host.peer.announce_host == "127.0.0.1"
 
 
 @pytest.mark.parametrize(

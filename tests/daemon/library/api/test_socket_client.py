@@ -22,7 +22,8 @@ from rafterd import (
     SyncNode,
     Tls,
 )
-from rafterd.library.api import socket_server
+from rafterd.library.api import socket_calls, socket_server
+from rafterd.library.api.socket_protocol import frame
 from rafterd.main import main
 from tests.daemon.library.api.kit import configs
 from tests.daemon.multiraft.machines import Digested
@@ -51,6 +52,20 @@ def rafterd(*words, status=0):
     result = CliRunner().invoke(main, [*map(str, words)], catch_exceptions=False)
     assert result.exit_code == status, result.output
     return result.output
+
+
+def test_a_client_of_0_6_0_is_told_what_to_do_and_changes_nothing(node, client, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(socket_calls, "frame", lambda *fields: frame(*fields[:4]))
+        with pytest.raises(GroupError, match=r"0\.6\.0 or earlier.*restart the client"):
+            client.group(1).propose(b"1")
+    assert client.group(1).read("value") == 1
+
+
+def test_a_client_says_what_to_do_about_a_node_of_0_6_0(client, monkeypatch):
+    monkeypatch.setattr(socket_server, "GREETING", (1,))
+    with pytest.raises(GroupError, match=r"0\.6\.0 or earlier.*upgrade the node"):
+        client.group(1).propose(b"1")
 
 
 def test_a_client_has_the_interface_and_errors_of_a_sync_group(node, client, path):

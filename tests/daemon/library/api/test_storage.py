@@ -8,6 +8,7 @@ import pytest
 
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafterd.config.schema import ClusterSection, Config, NodeSection
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.storage import open_storage
 from rafterd.library.catalog.records import Catalog, GroupIdentity, GroupRecord, Trust
@@ -38,7 +39,10 @@ def test_a_directory_belongs_to_one_node_and_one_cluster(tmp_path: Path) -> None
     ):
         with pytest.raises(StorageError):
             open_storage(other.host_config(), REAL_FILE_SYSTEM)
-    server = config.as_server()
+    own = config.host_config().cluster
+    assert own.groups == 8, "the identity of every release has this number"
+    cluster = ClusterSection(name=own.name, groups=own.groups, initial=own.initial)
+    server = Config(node=NodeSection(id=1, data_dir=str(data)), cluster=cluster)
     of_a_server = identity_from_config(server).cluster_id
     assert opened.identity.cluster_id != of_a_server, "a server does not take it for its own"
 
