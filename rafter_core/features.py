@@ -10,6 +10,8 @@ FEATURE_LEVEL: Final = 8
 """The highest level that this version supports."""
 RELEASED_LEVEL: Final = 7
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
+FEATURE_LEVEL_MIN: Final = 7
+"""The lowest level at which a node serves. It first raises that of older data."""
 
 COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
 LAYOUT_LEVEL: Final = 1  # membership changes
