@@ -90,7 +90,7 @@ class ChangeRequest(MapRecord, frozen=True, tag="change"):
 
 
 class FinalizeRequest(MapRecord, frozen=True, tag="finalize"):
-    """Ask the leader of the system group to raise a held level. It must have `HOLD_VERSION`.
+    """Ask the leader of the system group to raise a held level.
 
     A `ReplaceReply` answers it too.
     """

@@ -13,8 +13,7 @@ from msgspec.structs import replace
 from rafter_core import Entry, EntryKind
 from rafter_core.features import (
     FEATURE_LEVEL,
-    LAYOUT_LEVEL,
-    SETTINGS_PATCH_LEVEL,
+    FEATURE_LEVEL_MIN,
     STANDALONE_LEVEL,
 )
 from rafter_core.log_event import LogEvent
@@ -25,7 +24,7 @@ from rafter_storage.group_log import GroupLog
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.handshake import Hello
 from rafterd.cluster_map.distribution import MapDistribution
-from rafterd.cluster_map.layout import AS_FOUNDED, GroupReport, LayoutCommand
+from rafterd.cluster_map.layout import GroupReport, LayoutCommand
 from rafterd.cluster_map.machine import ClusterMapMachine, apply_command
 from rafterd.cluster_map.records import (
     Command,
@@ -130,6 +129,7 @@ class SystemGroup(ReplicaListener):
             logger.info(LogEvent("map changed", version=state.version))
             self._distribution.publish(state, is_committed=True)
             self._published = state
+        self._distribution.publish_level(state.feature_level)
         self._distribution.publish_sharding(state.sharding)
         is_log_end = self._replica.node.applied == self._replica.node.last_index
         self._distribution.publish_settings(state.settings, is_log_end=is_log_end)
@@ -154,9 +154,9 @@ class SystemGroup(ReplicaListener):
         The reporting shard repeats the report until its map shows the progress.
         """
         state = self._machine.state
-        if not self._is_ready or apply_command(state, progress) == state:
+        if not self._has_level or apply_command(state, progress) == state:
             return
-        if isinstance(progress, ChangeSettings) and state.feature_level >= SETTINGS_PATCH_LEVEL:
+        if isinstance(progress, ChangeSettings):
             self._propose(state.settings.patch(progress))
         else:
             self._propose(progress)
@@ -165,7 +165,7 @@ class SystemGroup(ReplicaListener):
         self, command: LayoutCommand | OperatorCommand, on_applied: OnApplied
     ) -> None:
         """As the leader, propose a change that an operator has asked for; see `replace`."""
-        if self._is_ready:
+        if self._has_level:
             self._propose(command, on_applied)
 
     def replace(self, node: int, incarnation: int, on_applied: OnApplied) -> str | None:
@@ -183,7 +183,7 @@ class SystemGroup(ReplicaListener):
 
     def finalize(self, on_applied: OnApplied) -> None:
         """As the leader, propose the nodes' highest level although it is held; see `replace`."""
-        if not self._is_ready:
+        if not self._has_level:
             return
         state = self._machine.state
         levels = _node_levels(state, self._present.present_hellos())
@@ -191,8 +191,9 @@ class SystemGroup(ReplicaListener):
         if level <= state.feature_level:
             on_applied(None)
         elif behind := [node for node in levels if levels[node] < level]:
-            on_applied(finalize_refusal(behind))
-        elif state.feature_level:  # a new cluster gets its first level from `_founding_changes`
+            advice = f"first upgrade, start or remove node {listed(behind)}"
+            on_applied(f"cannot finalize the upgrade: {advice}")
+        else:
             self._propose(RaiseLevel(level), on_applied)
 
     def current_map(self) -> MapState | None:
@@ -211,6 +212,11 @@ class SystemGroup(ReplicaListener):
             and not self._replica.is_installing
             and not self._is_disk_full()
         )
+
+    @property
+    def _has_level(self) -> bool:
+        """Whether `_is_ready`, and the map has a level at which it takes all requests."""
+        return self._is_ready and self._machine.state.feature_level >= FEATURE_LEVEL_MIN
 
     def _outsiders(self, state: MapState) -> list[int]:
         """Return the nodes that are outside the system group, or may not rejoin it."""
@@ -236,8 +242,8 @@ class SystemGroup(ReplicaListener):
         hellos = {node: present[node] for node in state.nodes if node in present}
         voters = self._config.founders[:SYSTEM_VOTERS_MAX]
         offers = (hello.feature_level - hello.holds_upgrade for hello in hellos.values())
-        level = min([FEATURE_LEVEL, *offers])
-        if level <= 0 or 2 * len(hellos) <= len(voters):
+        level = max(FEATURE_LEVEL_MIN, min([FEATURE_LEVEL, *offers]))
+        if 2 * len(hellos) <= len(voters):
             return []
         records = (record_from_hello(hello, state.nodes[node]) for node, hello in hellos.items())
         has_new_defaults = all(hello.feature_level >= STANDALONE_LEVEL for hello in hellos.values())
@@ -252,6 +258,9 @@ class SystemGroup(ReplicaListener):
         is_new = not any(record.incarnation for record in state.nodes.values())
         if is_new and 2 * len(hellos) <= len(self._replica.node.membership.voters):
             return None  # a record without a level would make the cluster seem old
+        if state.feature_level < FEATURE_LEVEL_MIN:
+            # No node serves below it, so it waits neither for absent nodes nor for a hold.
+            return RaiseLevel(FEATURE_LEVEL_MIN)
         if state is self._complete_map and hellos == self._complete_hellos:
             return None
         for node, hello in sorted(hellos.items()):
@@ -277,11 +286,6 @@ class SystemGroup(ReplicaListener):
 
     def leadership_lost(self) -> None:
         """Do nothing: the replica reports each lost proposal."""
-
-
-def finalize_refusal(behind: Collection[int]) -> str:
-    """Return why an upgrade cannot be finalized while these nodes are down or older."""
-    return f"cannot finalize the upgrade: first upgrade, start or remove node {listed(behind)}"
 
 
 def _node_levels(state: MapState, hellos: Mapping[int, Hello]) -> dict[int, int]:
@@ -317,10 +321,6 @@ def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) ->
             first.clear()
             committed = machine.state
         _keep_first(first, machine.state)
-    level = committed.feature_level
-    if machine.state.layout != AS_FOUNDED:
-        # Its changes are proposed only when the level is committed.
-        level = max(level, LAYOUT_LEVEL)
     nodes = dict(machine.state.nodes)
     nodes |= {
         node: record for node, record in first.items()
@@ -332,7 +332,7 @@ def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) ->
     return machine.state._replace(
         nodes=nodes,
         groups=groups,
-        feature_level=level,
+        feature_level=committed.feature_level,
         sharding=committed.sharding,
         settings=settings,
     )

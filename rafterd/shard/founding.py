@@ -2,6 +2,8 @@
 
 An empty node cannot tell a first start from a start without its disk. Only a node with data can,
 and that may be the one that is slow to start. So a new cluster waits for all its initial members.
+
+It also waits for its feature level, as does a cluster whose data has a level below the minimum.
 """
 
 from __future__ import annotations
@@ -11,6 +13,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.replica_placement.quorum_risks import listed
@@ -24,6 +27,8 @@ from rafterd.counters import Counter
 from rafterd.shard.growth import CALL_SECONDS
 
 logger = logging.getLogger(f"rafter.{__name__}")
+
+NO_LEVEL: Final = "This node waits for the feature level, which a majority of the nodes commits"
 
 
 @dataclass(eq=False, repr=False)
@@ -54,16 +59,17 @@ class Founding:
 
     def tick(self) -> None:
         """Update `obstacle`. Shard 0 shares it with the supervisor, for /readyz."""
-        self.obstacle = self._initial_members_obstacle() or self._pods_obstacle()
-        if self.boot.shard == 0 and self.obstacle != self._published:
-            self._published = self.obstacle
-            self.boot.shared.founding_text.change(lambda _: self.obstacle.encode())
+        obstacle = self._initial_members_obstacle() or self._pods_obstacle()
+        self.obstacle = obstacle or ("" if self.boot.shared.feature_level else NO_LEVEL)
+        if self.boot.shard == 0 and obstacle != self._published:
+            self._published = obstacle
+            self.boot.shared.founding_text.change(lambda _: obstacle.encode())
 
     def housekeep(self) -> None:
         """In shard 0, log a changed obstacle. Called once a second."""
-        if self.boot.shard == 0 and self.obstacle not in ("", self._logged):
-            self._logged = self.obstacle
-            logger.info(LogEvent("new cluster waits", reason=self.obstacle))
+        if self._published and self._published != self._logged:
+            self._logged = self._published
+            logger.info(LogEvent("new cluster waits", reason=self._published))
 
     def _initial_members_obstacle(self) -> str:
         """Without a map, a node needs the consent of all initial members, at the same time.

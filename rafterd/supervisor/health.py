@@ -2,9 +2,9 @@
 
 - Live (/livez): every shard process answers, or is still within its time to start. Restart a node
   that is not live.
-- Ready (/readyz): the node is neither sick nor cut off, every shard serves, and every local replica
-  serves, knows its leader and has caught up since the start. Send no traffic to a node that is not
-  ready. It may be waiting for other nodes.
+- Ready (/readyz): the node is neither sick nor cut off, it knows the cluster's feature level, every
+  shard serves, and every local replica serves, knows its leader and has caught up since the start.
+  Send no traffic to a node that is not ready. It may be waiting for other nodes.
   One that was removed from the cluster is live, as a restart changes nothing, and never ready.
 """
 
@@ -22,6 +22,7 @@ from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 
 FOUNDING_CHECK: Final = "founding"
 """The check of /readyz that fails while a new cluster waits for its members."""
+_NO_LEVEL: Final = "this node waits for it, and a majority of the nodes must commit it"
 
 
 class ShardHealth(NamedTuple):
@@ -73,6 +74,7 @@ def readiness_checks(
     checks = [HealthCheck("node", _node_problem(shared, is_stopping))]
     if obstacle := shared.founding_text.read():
         checks.append(HealthCheck(FOUNDING_CHECK, obstacle.decode()))
+    checks.append(HealthCheck("feature_level", "" if shared.feature_level else _NO_LEVEL))
     checks += [
         HealthCheck(f"shard_{shard.shard}", "" if shard.is_serving else "it does not serve yet")
         for shard in shards

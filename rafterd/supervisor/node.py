@@ -18,7 +18,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.newer_data import is_newer_data
 from rafter_kv.compilation import describe
@@ -252,16 +251,11 @@ def _lock_data_directory(path: Path) -> DataDirectory:
 def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedState) -> str:
     """Read and apply the files again, and log what needs a restart. Returns the log level."""
     config = with_stored_groups(reload().config)
-    applied = {"log.level"}
-    if shared.feature_level >= SETTINGS_LEVEL:
-        client = replace(config.client, acl_file=running.client.acl_file)
-        files = read_files(_complete(replace(config, client=client)))
-        change_files(shared, lambda old: replace(files, loads=old.loads, reset=old.reset))
-        applied = {key for key, setting in SETTINGS.items() if setting.change is Change.RELOAD}
-    elif running.client.requirepass_file or running.client.acl_file:
-        logger.warning(LogEvent("users not reloaded", needs_feature_level=SETTINGS_LEVEL))
+    client = replace(config.client, acl_file=running.client.acl_file)
+    files = read_files(_complete(replace(config, client=client)))
+    change_files(shared, lambda old: replace(files, loads=old.loads, reset=old.reset))
     for key, setting in SETTINGS.items():
-        if key not in applied and setting.value(config) != setting.value(running):
+        if setting.change is not Change.RELOAD and setting.value(config) != setting.value(running):
             logger.warning(LogEvent("change waits for restart", key=key))
     logs.set_level(config.log.level)
     return config.log.level

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from rafter_core import Membership, Message, MessageKind
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_storage.data_directory import shard_directory
@@ -150,7 +151,7 @@ class RunningServices:
         return await until(tick)
 
     async def lead(self) -> None:
-        """As the only member of all groups: lead them."""
+        """As the only member of all groups: lead them, and wait for the feature level."""
         engine = self.services.engine
         replicas = engine.replicas.values()
         while not all(replica.is_leader for replica in replicas):
@@ -158,6 +159,8 @@ class RunningServices:
                 self.services.tick()
             await asyncio.sleep(0.001)
         await self.tick_until(lambda: all(r.is_leader and r.node.applied for r in replicas))
+        services = self.services.host.services.values()
+        await self.tick_until(lambda: all(service.is_settled for service in services))
 
 
 def make_peer(
@@ -167,7 +170,7 @@ def make_peer(
     shard: int = 0,
     shards: int = 1,
     incarnation: int | None = None,
-    level: int = 0,
+    level: int = FEATURE_LEVEL,
 ) -> Peer:
     """Return an exchanger that speaks for a shard of another node of the cluster."""
     hello = Hello(

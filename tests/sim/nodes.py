@@ -88,7 +88,7 @@ class SimNode:
         self.is_lost = False
         """Whether it has lost its disk, and may not have its place in all groups again."""
         self.is_old = plan.starts_old
-        """Whether it runs a version that knows only feature level 0."""
+        """Whether it offers only the feature level of the last release."""
         self.incarnation = 0
         """What others know it by, 0 before the first start with the disk that it has."""
         self._files: ProcessFiles | None = None

@@ -68,7 +68,7 @@ class Plan:
     has_rests: bool = False
     """Whether all clients rest now and then, for long enough that groups fall asleep."""
     starts_old: bool = False
-    """Whether the nodes first run a version of feature level 0; each restart is an upgrade."""
+    """Whether the nodes first offer the level of the last release; each restart is an upgrade."""
     is_calm: bool = False
     """Whether the timeouts are so long that any error is a violation, unless there are faults."""
     databases: int = 1

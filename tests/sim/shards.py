@@ -8,11 +8,11 @@ from collections.abc import Callable, Container, Generator
 from typing import Any, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
+from rafter_core.features import RELEASED_LEVEL
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
-from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
@@ -164,7 +164,7 @@ class SimHost(KvHost):
         self._faults = faults
         self._node = surroundings.config.node.id
         if is_old:
-            hello = surroundings.hello._replace(version_max=LEVEL_VERSION - 1, feature_level=0)
+            hello = surroundings.hello._replace(feature_level=RELEASED_LEVEL)
             surroundings = surroundings._replace(hello=hello)
         super().__init__(surroundings, *rest, **more)
         self.rounds.checks, self.rounds.counters = checks, self._counters

@@ -44,7 +44,7 @@ from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
-from tests.sim.workload import FILTER_KINDS, OLD_KINDS, Workload
+from tests.sim.workload import FILTER_KINDS, Workload
 from tests.sim.workload import KINDS as KEY_KINDS
 
 CLIENT_HOST = "127.0.2.1"
@@ -140,7 +140,7 @@ class Cluster:
             self.world.draw,
             max(plan.groups, GROUPS_MAX) if plan.has_migrations else plan.groups,
             self.plan.clients * self.plan.depth,
-            OLD_KINDS if self.plan.starts_old else FILTER_KINDS if plan.has_filters else KEY_KINDS,
+            FILTER_KINDS if plan.has_filters else KEY_KINDS,
             self.plan.databases,
             has_scripts=plan.has_transactions,
         )
@@ -301,10 +301,9 @@ class Cluster:
         return client
 
     def _make_takers(self) -> Takers:
-        """Let some clients wait for values, but where nodes do not know how to at first."""
-        count = 0 if self.plan.starts_old else TAKERS
+        """Let some clients wait for values."""
         return Takers(
-            self.world, self.workload, [self._make_idle_client(place) for place in range(count)]
+            self.world, self.workload, [self._make_idle_client(place) for place in range(TAKERS)]
         )
 
     def _client_failed(self, client: str, context: dict[str, Any]) -> None:
@@ -463,7 +462,7 @@ class Cluster:
         """Upgrade what still runs an old version: then, and not before, the level is raised."""
         for number, node in self.nodes.items():
             if node.is_old:
-                if any(self._levels()):
+                if FEATURE_LEVEL in self._levels():
                     self.world.violated(f"the level was raised, and node {number} is an old one")
                 self.world.tally["upgrade"] += 1
                 node.kill()
@@ -578,7 +577,6 @@ class Cluster:
             intent
             for intent in self.workload.readback(database)
             if self._group_of(intent.command[1]) in live
-            and (self._is_level_raised or intent.key.startswith(OLD_KINDS))
         ]
         self._ask_all(reader, database, intents)
 

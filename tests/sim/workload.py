@@ -11,9 +11,11 @@ from tests.sim.intents import Intent
 from tests.sim.scripts import SCRIPTS_SHARE, as_script
 
 OPERATIONS_PER_KEY_MAX = 200
-OLD_KINDS = ("register", "register", "register", "counter", "list", "batch")
-"""What nodes of feature level 0 have. So often is each drawn."""
-KINDS = (*OLD_KINDS, "queue", "set", "hash", "document", "pool", "others")
+KINDS = (
+    "register", "register", "register", "counter", "list", "batch",
+    "queue", "set", "hash", "document", "pool", "others",
+)  # fmt: skip
+"""So often is each drawn."""
 FILTER_KINDS = ("filter", "filter", "filter", "register", "pool")
 STEPS: dict[str, Callable[[random.Random, str, bytes, bytes], Intent]] = {
     "queue": member_steps.queue_step,

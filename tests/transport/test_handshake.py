@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from rafter_transport import HandshakeError, HandshakeRefusedError, Hello, Refusal
 from rafter_transport.handshake import (
-    LEVEL_VERSION,
     VERSION_MAX,
     VERSION_MIN,
     Lane,
@@ -32,11 +31,9 @@ def build_hello(
     versions: tuple[int, int],
     shards: tuple[int, int],
     peer: tuple[str, int],
-    feature_level: int,
     **fields: Any,
 ) -> Hello:
     return Hello(
-        feature_level=feature_level if max(versions) >= LEVEL_VERSION else 0,
         version_min=min(versions), version_max=max(versions),
         shard=min(shards), shards=max(shards) + 1,
         peer_host=peer[0], peer_port=peer[1], **fields,
@@ -101,7 +98,7 @@ def test_any_fields_behind_the_magic_give_a_hello_or_a_handshake_error(fields: l
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("version_min", 0), ("version_max", VERSION_MIN - 1), ("cluster_id", -1), ("node_id", 0),
+        ("version_min", 0), ("version_max", 0), ("cluster_id", -1), ("node_id", 0),
         ("node_id", 65536), ("node_id", True), ("node_id", 1.0), ("node_id", "1"),
         ("incarnation", None), ("shards", 0), ("shards", 1025), ("shard", 1), ("shard", -1),
         ("client_port", 65536), ("client_port", b"1"), ("client_host", b"host"),
@@ -133,24 +130,21 @@ def test_an_announced_port_leaves_room_for_every_shard() -> None:
 def test_fields_may_be_appended_by_later_versions_only() -> None:
     later = make_hello(version_max=VERSION_MAX + 1)
     assert decode_hello(msgpack.packb(["rafter", 1, *later, "new field"])) == later
-    for version, count in ((3, 12), (4, 12), (5, 13), (6, 13), (7, 14)):
-        fields = [*make_hello(version_max=version)][:count]
-        assert decode_hello(msgpack.packb(["rafter", 1, *fields])).version_max == version
-        with pytest.raises(
-            HandshakeError,
-            match=f"hello with {count + 1} fields, but version {version} has {count}",
-        ):
-            decode_hello(msgpack.packb(["rafter", 1, *fields, "new field"]))
-        with pytest.raises(HandshakeError, match=f"hello with {count - 1} fields, expected"):
-            decode_hello(msgpack.packb(["rafter", 1, *fields[:-1]]))
+    with pytest.raises(HandshakeError, match=f"16 fields, but version {VERSION_MAX} has 15"):
+        decode_hello(msgpack.packb(["rafter", 1, *make_hello(), "new field"]))
+    with pytest.raises(HandshakeError, match="hello with 14 fields, expected 15"):
+        decode_hello(msgpack.packb(["rafter", 1, *make_hello()[:-1]]))
 
 
-def test_a_hello_of_an_older_version_has_no_feature_level() -> None:
-    older = make_hello(version_max=LEVEL_VERSION - 1)
-    assert msgpack.unpackb(encode_hello(older)) == ["rafter", 1, *older[:12]]
-    assert decode_hello(encode_hello(older)).feature_level == 0
-    with pytest.raises(HandshakeError, match="feature_level = 1: must be from 0 to 0"):
-        encode_hello(older._replace(feature_level=1))
+@pytest.mark.parametrize(("version", "count"), [(3, 12), (6, 13), (7, 14)])
+def test_a_node_of_an_old_release_is_told_how_to_upgrade(version: int, count: int) -> None:
+    fields = make_hello(2, version_min=3, version_max=version)[:count]
+    refusal = check(make_hello(1), decode_hello(msgpack.packb(["rafter", 1, *fields])))
+    text = (
+        "node 2 runs rafter 0.6.0 or earlier, which cannot work with node 1: upgrade all nodes to "
+        "0.8.0 first, or stop them all, install the version of node 1, and start them"
+    )
+    assert refusal == ("version", text)
 
 
 def test_a_lane_is_read_as_it_was_written_even_if_it_is_unknown() -> None:
@@ -171,8 +165,8 @@ def test_a_lane_is_read_as_it_was_written_even_if_it_is_unknown() -> None:
     [
         ({}, None),
         ({"version_min": VERSION_MAX + 1, "version_max": VERSION_MAX + 2}, "version"),
-        ({"version_min": 5, "version_max": 7}, None),
-        ({"version_min": 3, "version_max": 3}, None),
+        ({"version_min": 3, "version_max": VERSION_MIN}, None),
+        ({"version_min": 3, "version_max": VERSION_MIN - 1}, "version"),
         ({"cluster_id": 5}, "cluster"),
         ({"node_id": 1}, "own-node"),
     ],
@@ -193,10 +187,10 @@ def test_a_dialled_shard_must_be_the_one_that_answers() -> None:
 
 
 def test_versions_that_overlap_agree_on_the_highest_common_one() -> None:
-    older, newer = make_hello(1, version_max=3), make_hello(2, version_max=4)
+    older, newer = make_hello(1), make_hello(2, version_max=VERSION_MAX + 1)
     assert check(older, newer) is None
-    assert common_version(older, newer) == common_version(newer, older) == 3
-    assert common_version(newer, newer) == 4
+    assert common_version(older, newer) == common_version(newer, older) == VERSION_MAX
+    assert common_version(newer, newer) == VERSION_MAX + 1
 
 
 def test_a_refusal_carries_its_reason() -> None:

@@ -11,7 +11,7 @@ from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes
 from rafter_transport import Channel, Counters
 from rafter_transport.counters import PeerCounters
 from rafter_transport.framing import Budget
-from rafter_transport.handshake import CHUNKS_VERSION, encode_hello
+from rafter_transport.handshake import encode_hello
 from rafter_transport.long_strings import (
     PIECES,
     WHOLE_BYTES_MAX,
@@ -39,15 +39,12 @@ PIECES_OF_LONG = len(LONG) // STRING_CHUNK_BYTES + 1
 
 
 @every_loop
-@pytest.mark.parametrize("version", [CHUNKS_VERSION - 1, CHUNKS_VERSION])
-def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
-    loop_kind: str, version: int
-) -> None:
+def test_items_arrive_whole_and_in_order(loop_kind: str) -> None:
     async def main() -> None:
         nodes = addresses(1, 2)
         async with (
             Peer(make_hello(1), nodes) as first,
-            Peer(make_hello(2, version_max=version), nodes) as second,
+            Peer(make_hello(2), nodes) as second,
         ):
             await first.until_up(2)
             in_pieces = LongBytes([OTHER[:9], OTHER[9:]])
@@ -55,7 +52,7 @@ def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 5)
             assert second.recorder.of(Channel.REPLY) == [1, [2, [LONG, b"x"], OTHER], 3, LONG, 4]
             frames = second.exchanger.counters.frames_received_total
-            assert (frames > 3 * PIECES_OF_LONG) if version == CHUNKS_VERSION else (frames == 3)
+            assert frames > 3 * PIECES_OF_LONG
             await eventually(lambda: not first.exchanger.has_pending(2, 0))
             first.send(2, 0, Channel.REPLY, 5)
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 6)

@@ -140,7 +140,7 @@ def test_a_node_below_the_level_of_the_cluster_loses_its_links_and_learns_why(
         with LogRecorder() as log:
             async with (
                 Peer(make_hello(1, feature_level=1), nodes) as first,
-                Peer(make_hello(2, version_max=4), nodes) as older,
+                Peer(make_hello(2), nodes) as older,
                 Peer(make_hello(3, feature_level=1), nodes) as third,
             ):
                 for peer, node in ((first, 2), (first, 3), (older, 1), (third, 1)):

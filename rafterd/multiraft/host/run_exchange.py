@@ -16,7 +16,7 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.errors import DataDirectoryError
 from rafter_storage.runs import Mark, Run, Runs, lacks, load_runs, pack_runs, store_runs
 from rafter_transport.exchanger import Exchanger
-from rafter_transport.handshake import NODE_ID_MAX, RUNS_VERSION, Hello, Refusal
+from rafter_transport.handshake import NODE_ID_MAX, Hello, Refusal
 from rafter_transport.registry import OLD_COPY, Registry
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.counters import Counter
@@ -110,7 +110,7 @@ class RunExchange:
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Send all marks to a shard whose link has come up."""
         self._shards.discard((node, shard))
-        if is_up and self._keeps_file and self._registry.version_of(node) >= RUNS_VERSION:
+        if is_up and self._keeps_file:
             self._shards.add((node, shard))
             for owner, mark in [self._own_mark(), *self._runs.marks.items()]:
                 self._send([(node, shard)], owner, mark)

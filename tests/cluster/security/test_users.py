@@ -100,6 +100,23 @@ def test_passwords_overlap_and_a_reloaded_file_ends_the_rotation(three: Cluster)
     assert "no permissions" in str(ask(three[3], "new", "KEYS *"))
 
 
+def test_a_new_cluster_keeps_a_reload_from_before_it_has_its_level(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, 2, extra_of_node=protected(tmp_path, 2))
+    try:
+        cluster[1].start()
+        wait_for(lambda: "node serves" in cluster[1].log(), "it waits for the other node")
+        (tmp_path / "password1").write_text("second\n")
+        reload(cluster[1])
+        wait_for(lambda: logs_in(cluster[1], "second"), "the new password counts")
+        assert not cluster[1].is_ready()
+        cluster[2].start()
+        cluster[1].wait_ready()
+        assert cluster[1].has_all_commands()
+        assert ask(cluster[1], "second", "SET a 1") == "OK"
+    finally:
+        cluster.stop()
+
+
 def test_scripts_obey_selectors_and_read_only_keys_on_any_node(three: Cluster) -> None:
     assert ask(three[1], ROOT, "ACL SETUSER lua on >x %R~* +@all (+set ~own)") == "OK"
     script = "redis.call('get', 'other') return redis.call('set', ARGV[1], 1)"

@@ -75,7 +75,7 @@ def test_a_node_that_was_forgotten_is_unknown(store: SegmentManager) -> None:
     removed = StageNode(3, Stage.REMOVING), ForgetNode(3)
     write(store, CREATE_MAP, RaiseLevel(1), AddNode(3, "c", 1), updated(3, 103), *removed)
     state = map_at_log_end(MapState(), store.group_log(0, Membership((1,))), 0, 1)
-    assert (list(state.nodes), state.feature_level) == ([1, 2], 1)
+    assert list(state.nodes) == [1, 2]
 
 
 @pytest.mark.parametrize(("commit", "level"), [(0, 0), (1, 0), (2, 1), (3, 1)])

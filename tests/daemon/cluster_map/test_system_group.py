@@ -10,7 +10,7 @@ import pytest
 
 from rafter_core import Config as CoreConfig
 from rafter_core import Entry, EntryKind, HardState, Membership, MemoryStorage, RawNode
-from rafter_core.features import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafter_transport import Hello, NodeInfo
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode
@@ -154,13 +154,13 @@ def test_the_level_is_raised_when_every_node_is_connected_and_knows_it() -> None
         None,
         hello_of(2),
         hello_of(2, incarnation=9, feature_level=FEATURE_LEVEL),
-        hello_of(2, version_max=4),
+        hello_of(2, feature_level=FEATURE_LEVEL_MIN),
     ):
         bench.world.hellos.pop(2, None)
         if hello is not None:
             bench.world.hellos[2] = hello
         bench.settle()
-        assert (bench.machine.state.feature_level, bench.world.feature_level) == (0, 0)
+        assert (bench.machine.state.feature_level, bench.world.feature_level) == (7, 7)
     bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)
     bench.settle()
     assert bench.machine.state.feature_level == FEATURE_LEVEL
@@ -329,6 +329,16 @@ def test_an_uncommitted_entry_does_not_raise_the_level_of_a_cluster_that_has_gro
     assert bench.world.feature_level == 1
 
 
+def test_a_committed_level_is_published_although_a_later_entry_never_commits() -> None:
+    entries = log_of(RaiseLevel(FEATURE_LEVEL_MIN), LabelNode(1, "a"))
+    bench, further = Bench(entries, commit=2), Bench(entries, commit=3)
+    further.pump()
+    bench.machine.state = further.machine.state
+    assert bench.distribution.publication.feature_level == 0
+    bench.system.tick()
+    assert bench.distribution.publication.feature_level == FEATURE_LEVEL_MIN
+
+
 def test_committed_sharding_is_published_although_a_later_entry_never_commits() -> None:
     entries = log_of(RaiseLevel(2), SetAutomatic(), LabelNode(1, "a"))
     bench, further = Bench(entries, commit=3), Bench(entries, commit=4)
@@ -342,16 +352,15 @@ def test_committed_sharding_is_published_although_a_later_entry_never_commits() 
 @pytest.mark.parametrize(
     ("history", "levels", "expected"),
     [
-        ([], [FEATURE_LEVEL], 0),
         ([], [FEATURE_LEVEL, FEATURE_LEVEL], FEATURE_LEVEL),
-        ([], [FEATURE_LEVEL, 4], 4),
-        ([], [FEATURE_LEVEL, FEATURE_LEVEL, 4], 4),
-        ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], 0),
-        ([UpdateNode(record_of_node(node)) for node in (1, 2)], [FEATURE_LEVEL] * 2, 0),
-        ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], 4),
+        ([], [FEATURE_LEVEL, 7], 7),
+        ([], [FEATURE_LEVEL, FEATURE_LEVEL, 7], 7),
+        ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], 7),
+        ([UpdateNode(record_of_node(node)) for node in (1, 2)], [FEATURE_LEVEL] * 2, 7),
+        ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], 7),
     ],
 )
-def test_only_a_new_cluster_takes_its_level_from_a_majority(
+def test_a_majority_gives_a_new_cluster_its_level_and_an_old_one_the_minimum(
     history: list[Command], levels: list[int], expected: int
 ) -> None:
     bench = Bench([*map(pack_command, (create_map_command(make_config(3)), *history))])
@@ -406,10 +415,10 @@ def finalize(bench: Bench) -> str | None:
     return refusal
 
 
-@pytest.mark.parametrize("level", [FEATURE_LEVEL - 2, FEATURE_LEVEL - 1])
+@pytest.mark.parametrize("level", [1, 6, FEATURE_LEVEL_MIN])
 def test_one_node_holds_the_level_until_the_upgrade_is_finalized(level: int) -> None:
     bench = held_by_node_2(level)
-    assert bench.machine.state.feature_level == level
+    assert bench.machine.state.feature_level == FEATURE_LEVEL_MIN, "a lower hold is ignored"
     assert finalize(bench) is None
     assert bench.machine.state.feature_level == FEATURE_LEVEL
     del bench.world.hellos[2]

@@ -466,7 +466,7 @@ def test_commands_for_another_shard_are_answered_when_both_drain(
     first, second = start_pair(start, tmp_path)
     client = second.client()
     keys = keys_of_shard(0, 50)
-    assert client.ask(b"PING") == b"+PONG"
+    assert client.ask(b"GET", keys[0]) == b"$-1"
     first.kill(signal.SIGSTOP)
     os.waitpid(first.pid, os.WUNTRACED)
     for key in keys:

@@ -75,7 +75,6 @@ def on_shard(directory: Path, test: Callable[[Shard], Awaitable[None]]) -> None:
     async def run() -> None:
         async with Shard(directory) as shard:
             await shard.lead()
-            await shard.tick_until(lambda: shard.shared.feature_level >= 2)
             await shard.services.open_client_listeners()
             try:
                 await test(shard)

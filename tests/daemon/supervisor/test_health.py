@@ -2,6 +2,7 @@ from http import HTTPStatus
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.health import (
@@ -22,6 +23,7 @@ def health_of(shard: int, **changes: bool) -> ShardHealth:
 @pytest.fixture
 def shared() -> SharedState:
     shared = SharedState(2, 3)
+    shared.set_feature_level(FEATURE_LEVEL)
     for group in (1, 3):
         shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, 2, 5)
@@ -42,6 +44,11 @@ def ready(
 
 def test_a_node_is_ready_when_shards_and_its_own_groups_are(shared: SharedState) -> None:
     assert problems(ready(shared)) == {}
+
+
+def test_a_node_is_not_ready_before_it_knows_the_feature_level(shared: SharedState) -> None:
+    shared.set_feature_level(0)
+    assert problems(ready(shared)).keys() == {"feature_level"}
 
 
 def test_a_group_without_a_known_leader_is_not_ready(shared: SharedState) -> None:

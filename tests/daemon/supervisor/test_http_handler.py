@@ -8,6 +8,7 @@ from http import HTTPStatus
 import msgspec
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafterd.config.loading import load_config
 from rafterd.counters import Counter
 from rafterd.multiraft.counters import GroupCounter, GroupState
@@ -33,6 +34,7 @@ Handle = Callable[..., HttpResponse]
 def handle() -> Handle:
     config = load_config(overrides={"node.shards": "1", "cluster.groups": "1"}).config
     shared = SharedState(1, 1)
+    shared.set_feature_level(FEATURE_LEVEL)
     shared.set_group(1, GroupCounter.STATE, GroupState.SERVING)
     shared.set_route(1, 1, 1)
     handler = make_http_handler(config, shared, FakeSupervisor())
@@ -56,6 +58,7 @@ def test_metrics_are_answered_in_the_format_asked_for(handle: Handle) -> None:
 
 def test_a_pod_is_ready_only_when_it_has_joined_its_groups() -> None:
     config, shared = load_config(overrides={"cluster.pods": "3"}).config, SharedState(1, 1)
+    shared.set_feature_level(FEATURE_LEVEL)
     handler = make_http_handler(config, shared, FakeSupervisor())
     request = parse_request(b"GET /readyz HTTP/1.1")
     assert handler(request).status == HTTPStatus.SERVICE_UNAVAILABLE

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.slices import finish
 from rafter_kv.client.cluster_status import ClusterStatus, parse_status
 from rafter_kv.tools.cli.diagnosis import diagnose, problems_of
@@ -34,6 +35,8 @@ class Nodes:
     def __init__(self, directory: Path) -> None:
         self.config = make_config(directory, nodes=3, groups=1)
         self.shared = {node: SharedState(1, 1) for node in (1, 2, 3)}
+        for shared in self.shared.values():
+            shared.set_feature_level(FEATURE_LEVEL)
         self.broken: set[tuple[int, int]] = set()  # (from, to)
         self.watches = [*map(self._watch, self.shared)]
         self.watches[2].expect(1)
