@@ -30,7 +30,6 @@ from rafter_core.slices import Incremental, as_list
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 20
 """Commands in one batch."""
-COMMANDS_MAX_BELOW_LEVEL_4: Final = 1 << 17
 _NO_EXPIRY_MS: Final = 1 << 61
 _TRAILER_TYPES: Final = [int, list, int, int, list, int, int, int]
 _unpackb: Final[Any] = msgpack.unpackb

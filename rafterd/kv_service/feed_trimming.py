@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from rafter_core.features import FEED_BYTES_LEVEL
 from rafter_kv.data.commands.feeds import TRIM, first_unread
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.growth_rules import UNLIMITED
@@ -57,7 +56,7 @@ class FeedTrimming:
     def notice(self, group: int) -> None:
         """Record whether a group has the stream of a feed, before its memory is measured."""
         service = self._services.get(group)
-        if service is None or service.machine.feature_level() < FEED_BYTES_LEVEL:
+        if service is None:
             return
         if any(feed.is_home for feed in service.machine.databases.feeds.feeds):
             self._homes.add(group)

@@ -1,10 +1,8 @@
 """Recovers in-doubt transactions, whose coordinating process may have died.
 
 When the lease of a prepared part expires, the leader of its group asks the transaction's
-coordinator group, which aborts the transaction unless it has committed. At feature level 1 nobody
-renews leases, so the coordinator of an executed transaction gets another second to finish it and
-collect the results. For an old outcome, the coordinator group's leader finishes the participants
-and then forgets it. All steps are idempotent.
+coordinator group, which aborts the transaction unless it has committed. For an old outcome, the
+coordinator group's leader finishes the participants and then forgets it. All steps are idempotent.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -43,8 +41,6 @@ class InDoubtTransactions:
         self._lanes = lanes
         self._services = services
         self._in_flight: set[tuple[int, int]] = set()
-        # Group and number of prepared parts whose transactions had committed at the last check.
-        self._executed: set[tuple[int, int]] = set()
         # The groups with leases at the last check. No other lease expires before the next.
         self._leasing: list[int] = []
         self.locking_count = 0
@@ -55,16 +51,15 @@ class InDoubtTransactions:
     def poll(self) -> None:
         """Start recovering the transactions that are overdue. Called once a second."""
         self.locking_count = self.waiting_count = 0
-        executed, self._executed = self._executed, set()
         self._leasing = []
         for group, service in self._services.items():
             locks = service.locked_keys
             if service.is_settled and locks.has_transactions:
                 self.locking_count += locks.prepared_count
                 self.waiting_count += locks.waiting_count
-                if locks.prepared_count and service.has_leases:
+                if locks.prepared_count:
                     self._leasing.append(group)
-                self._resolve_expired(group, service, executed)
+                self._resolve_expired(group, service)
                 for number, outcome in locks.old_outcomes(OUTCOME_MILLISECONDS, service.now_ms()):
                     if recovery := self._begin(group, number):
                         recovery.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
@@ -74,15 +69,12 @@ class InDoubtTransactions:
         for group in self._leasing:
             service = self._services.get(group)
             if service is not None and service.is_settled and service.locked_keys.prepared_count:
-                self._resolve_expired(group, service, set())
+                self._resolve_expired(group, service)
 
-    def _resolve_expired(
-        self, group: int, service: KvService, executed: set[tuple[int, int]]
-    ) -> None:
+    def _resolve_expired(self, group: int, service: KvService) -> None:
         for number, coordinator in service.locked_keys.expired(service.now_ms()):
             if recovery := self._begin(group, number):
-                is_patient = not service.has_leases and (group, number) not in executed
-                recovery.resolve(coordinator, self._found_executed if is_patient else None)
+                recovery.resolve(coordinator)
 
     def _begin(self, group: int, number: int) -> "_Recovery | None":
         """Return a new recovery, unless one is in flight."""
@@ -91,9 +83,6 @@ class InDoubtTransactions:
         self._in_flight.add((group, number))
         end = partial(self._in_flight.discard, (group, number))
         return _Recovery(self._lanes, self._lanes.take(), group, number, end)
-
-    def _found_executed(self, group: int, number: int) -> None:
-        self._executed.add((group, number))
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -105,26 +94,18 @@ class _Recovery:
     _group: int
     _number: int
     _end: Callable[[], None]
-    _found_executed: Callable[[int, int], None] | None = None
     _timestamp_ms: int = 0
     _others: list[int] = field(default_factory=list)
     _commands: Mapping[int, Sequence[Arguments]] = field(default_factory=dict)
 
-    def resolve(self, coordinator: int, found_executed: Callable[[int, int], None] | None) -> None:
-        """Query the coordinator group about a prepared part, and commit or abort it accordingly.
-
-        If the transaction was executed, only call `found_executed`, unless that is None.
-        """
-        self._found_executed = found_executed
+    def resolve(self, coordinator: int) -> None:
+        """Query the coordinator group about a prepared part, and commit or abort it."""
         words = ResolveStep.encode(self._number, self._group)
         self._submit(coordinator, words, self._resolved)
 
     def _resolved(self, _coordinator: int, results: list[Result]) -> None:
         resolution = decode_resolution(results)
         if resolution is None:  # no leader, or no space: the next check begins again
-            self._leave()
-        elif resolution.ending is not Ending.ABORTED and self._found_executed is not None:
-            self._found_executed(self._group, self._number)
             self._leave()
         else:
             self._timestamp_ms = resolution.timestamp_ms
@@ -166,8 +147,7 @@ class _Recovery:
         commands: Sequence[list[bytes]] = (),
     ) -> None:
         if self._lane:
-            if self._lanes.has_timing():
-                commands = [timing(self._timestamp_ms), *commands]
+            commands = [timing(self._timestamp_ms), *commands]
             slot = StepResults(NO_CLIENT, group, 2 + len(commands), take)
             self._lanes.submit(self._lane, group, [[TOGETHER], step, *commands], slot)
         else:

@@ -38,7 +38,7 @@ class Announcements:
         self._node = NodeInterest(lambda at: own.holds(at) or others.has_slot(peers.place[0], at))
         self._direct = _Audience(
             own,
-            lambda peer: not peers.has_gateways(peer[0]),
+            lambda peer: not peers.is_remote(peer),
             WAIT_SECONDS,
             peers,
             call_soon,
@@ -95,7 +95,7 @@ class Announcements:
 
     def heard(self, peer: Peer, version: int) -> None:
         """Handle a shard's acknowledgement."""
-        (self._partners if self._peers.has_gateways(peer[0]) else self._direct).heard(peer, version)
+        (self._partners if self._peers.is_remote(peer) else self._direct).heard(peer, version)
 
     def probed(self, peer: Peer) -> None:
         """Answer READY once this shard, and a partner that asks, knows the node's subscriptions."""

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
-from rafter_core.features import TRACKING_LEVEL
 from rafter_kv.slot_table import SlotTable
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.interest import Peer
@@ -120,9 +119,7 @@ class CacheRelay:
                 self._sources.pop(group, None)
 
     def _renew(self, group: int) -> None:
-        has_level = self.shared.feature_level >= TRACKING_LEVEL
-        node = self.shared.newest_route(group)[0] if has_level else self.peers.place[0]
-        peer = self.peers.owner_of(group, node)
+        peer = self.peers.owner_of(group, self.shared.newest_route(group)[0])
         if peer is not None:
             self.send(peer, [Item.RENEW, group, self.table().epoch, int(1000 * self.now_seconds())])
 

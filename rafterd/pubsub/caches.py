@@ -10,8 +10,6 @@ or no renewal for `LEASE_SECONDS`, invalidates all keys.
 
 The shard that sent a write also gets a copy of its changes with the reply, so that a client does
 not read its own old value from its cache. Both copies have one mark, and only the first counts.
-
-Below `TRACKING_LEVEL`, the node's own replicas take the place of the leaders.
 """
 
 from __future__ import annotations
@@ -22,7 +20,6 @@ from itertools import count
 from math import inf
 from typing import Final, TypeGuard
 
-from rafter_core.features import TRACKING_LEVEL
 from rafter_kv.data.machine.key_watch import CacheOwners
 from rafter_kv.server.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.slot_table import SlotTable
@@ -186,7 +183,7 @@ class Invalidations:
         self, peer: Peer, origins: Iterable[Peer], keys: list[bytes] | None, writer: bytes
     ) -> bool:
         others = [each for each in origins if each[0] == peer[0] and each != peer]
-        if not others or not self._peers.has_gateways(peer[0]):
+        if not others or not self._peers.is_remote(peer):
             return self._send(peer, [Item.FORGET, keys, writer])
         mark = b"%b%x" % (self._mark_prefix, next(self._mark_numbers))
         for origin in others:
@@ -212,9 +209,8 @@ class Invalidations:
 
     def _is_source(self, group: int) -> bool:
         shared = self._shared
-        leader = shared.route(group)[0]
         return (
-            (leader == self._place[0] if shared.feature_level >= TRACKING_LEVEL else leader != 0)
+            shared.route(group)[0] == self._place[0]
             and shared.get_group(group, GroupCounter.STATE) == GroupState.SERVING
             and condition_of(shared) is not Condition.STALLED
         )

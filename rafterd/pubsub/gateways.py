@@ -38,9 +38,7 @@ class Gateways:
         """Follow `Peers.link_changed`."""
         node, peers = peer[0], self._peers
         self._probed.pop(peer, None)
-        if not peers.has_gateways(node):  # it may have been downgraded, or removed
-            for known in (self._ready, self._stand_ins, self.by_node):
-                known.pop(node, None)
+        if not peers.is_remote(peer):
             return
         self._ready.setdefault(node, set()).discard(peer[1])
         if peer in peers.connected:

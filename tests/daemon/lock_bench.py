@@ -11,7 +11,7 @@ COORDINATOR, CLIENTS = 4, 5
 
 
 class LockBench(Cluster):
-    """Three groups on nodes 1 to 3, at feature level 2. Routers time out after 0.6 s."""
+    """Three groups on nodes 1 to 3. Routers time out after 0.6 s."""
 
     def __init__(self) -> None:
         super().__init__(1, dict.fromkeys(range(1, 6), 1), dict.fromkeys((1, 2, 3), (1, 2, 3)))

@@ -105,7 +105,7 @@ class Shard(RoundScheduler):
         )
         self.coordinator.environment.buggify = lambda _name: cluster.generator.random() < 0.4
         self.unfinished = InDoubtTransactions(self.lanes, self.services)
-        self.answers = ReplySender(self.endpoint, self.router, self, lambda _node: None)
+        self.answers = ReplySender(self.endpoint, self.router, self)
         self.replies = self.answers
         shards = cluster.fabric.shards[self.node]
         for group, members in cluster.members.items():

@@ -7,7 +7,6 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rafter_core.features import DETAILED_REPORTS_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
@@ -84,7 +83,6 @@ class FakeLanes(TransactionLanes):
         asyncio.get_running_loop().call_soon(self._run, group, commands, slot)
 
     def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
-        assert self._front.feature_level >= EFFECTS_LEVEL
         check_commands([*map(tuple, commands)], False)
         self.submit(lane, group, commands, slot)
 
@@ -105,7 +103,6 @@ class FakeLanes(TransactionLanes):
             self.traffic.append((group, commands, []))
             execute = self._front.coordinator.environment.execute_here
             request = Execute(commands[0])
-            request.wants_details = self._front.feature_level >= DETAILED_REPORTS_LEVEL
             execute(request, lambda report: deliver([slot], [0], [report]))
             return
         else:

@@ -1,9 +1,6 @@
-"""Decides which scripts can run in the group of their declared keys.
+"""Decides whether a logged script of feature level 1 provably touches only its KEYS.
 
-Scripts written for a single server often compute key names, which may belong to other groups. So a
-script runs in its group only if its source provably touches only KEYS, or if its keys have a {tag}
-and it uses no command on all keys. Other scripts take the slower path through a coordinator: see
-`level1_participants`.
+Such a script needs only the locks of those keys. Any other needs those of all keys of its group.
 """
 
 from __future__ import annotations
@@ -52,24 +49,9 @@ _HARMLESS: Final = re.compile(
 )
 _DOUBTFUL: Final = re.compile(rb"\bredis\b|\b_G\b|\bload|KEYS\s*\[[^\[\]]+\]\s*=[^=]|KEYS\s*[,=)]")
 _WITHOUT_KEYS: Final = (b"TIME", b"PING", b"ECHO", b"PUBLISH")
-_FOR_ALL: Final = re.compile(
-    rb"redis\s*\.\s*p?call\s*\(\s*(['\"])(?:DBSIZE|FLUSHALL|FLUSHDB|KEYS|RANDOMKEY|SCAN)\1",
-    re.IGNORECASE,
-)
-"""Commands about the keys of all groups."""
 
 _known: dict[bytes, bool] = {}
 """By source and by name, whether a script touches nothing but KEYS."""
-_for_all: set[bytes] = set()
-"""Scripts that ask for the keys of all groups, in the same way."""
-
-
-def stays_in_group(command: Arguments) -> bool:
-    """Return whether a script, whose keys are all in one group, can run there."""
-    if touches_only_keys(command):
-        return True
-    has_tag = any(b"{" in key for key in DATA_COMMANDS[command[0]].keys(command))
-    return has_tag and _script_of(command) not in _for_all
 
 
 def touches_only_keys(command: Arguments) -> bool:
@@ -94,11 +76,8 @@ def learn(name: bytes, source: bytes) -> bool:
         return _known[name]
     if len(_known) >= _KNOWN_MAX:
         _known.clear()
-        _for_all.clear()
     code = _NOT_CODE.sub(_without_comment, source)
     found = _known[name] = _known[source] = _touches_only_keys(code)
-    if _FOR_ALL.search(code):
-        _for_all.update((name, source))
     return found
 
 

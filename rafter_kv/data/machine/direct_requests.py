@@ -93,9 +93,7 @@ class CallReport(NamedTuple):
 
     token: int
     writes: int
-    """0 without writes, otherwise `WRITES` plus the messages that the call's scripts published.
-
-    It is 1 for any writes unless both nodes support `DETAILED_REPORTS_LEVEL`."""
+    """0 without writes, otherwise `WRITES` plus the messages that the call's scripts published."""
 
 
 class Renew(WorkspaceRequest):
@@ -194,8 +192,6 @@ class Execute(DirectRequest):
         self.lease_seconds = int(header[2])
         self.expects_conflict = header[3] == b"1"
         self.packed_round = header[-1]
-        self.wants_details = False
-        """Set by the receiver if the sender supports all fields of a `MemberReport`."""
 
     @staticmethod
     def encode(

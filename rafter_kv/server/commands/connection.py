@@ -154,7 +154,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Incremental[Re
         b"id": connection.client_id,
         b"mode": connection.front_end.limits.announced_mode.encode(),
         b"role": b"master",
-        b"modules": module_list(connection.front_end),
+        b"modules": module_list(),
         **({b"availability_zone": zone.encode()} if zone else {}),
     }
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import FEED_BYTES_LEVEL, FEED_NOEVICT_LEVEL, FEED_RESET_LEVEL, FEEDS_LEVEL
+from rafter_core.features import FEEDS_LEVEL
 from rafter_kv.data.algorithms.patterns import literal_prefix
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
@@ -76,13 +76,6 @@ def _create(connection: ClientConnection, command: list[bytes]) -> Result:
     user, front_end = connection.user, connection.front_end
     if not any(_may_read(each, definition.pattern) for each in (user, *user.selectors)):
         return "-NOPERM A feed needs read access to all keys that its MATCH pattern can match"
-    for option, is_given, level in (
-        ("MAXBYTES", definition.maxbytes > 0, FEED_BYTES_LEVEL),
-        ("NOEVICT", definition.is_noevict, FEED_NOEVICT_LEVEL),
-        ("RESET", is_reset, FEED_RESET_LEVEL),
-    ):
-        if is_given and front_end.feature_level < level:
-            return f"-ERR {option} needs feature level {level}: upgrade and start all nodes"
 
     def create(finish: Finish, found: Result) -> None:
         if found not in ("+none", "+stream"):

@@ -6,11 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import pages_of
 from rafter_kv.data.command_spec import Access, Trait
-from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError
 from rafter_kv.server.commands.client_line import log_refusal
@@ -186,12 +184,10 @@ def require_permission(connection: ClientConnection, command: list[bytes]) -> No
 def revoked_commands(connection: ClientConnection, queued: list[list[bytes]]) -> dict[int, str]:
     """Return the errors, by position, of the commands that could no longer be queued."""
     errors: dict[int, str] = {}
-    checks_scripts = connection.front_end.feature_level >= EFFECTS_LEVEL
     for position, command in enumerate(queued if connection.is_restricted else ()):
-        is_unchecked_script = command[0] in RUNNING_SCRIPTS and not checks_scripts
         if forbidden := recheck(connection, command, b"multi"):
             errors[position] = _RULES_CHANGED + _REASONS[forbidden.reason]
-        elif is_unchecked_script or Trait.LOGS_IN in REGISTRY[command[0]].traits:
+        elif Trait.LOGS_IN in REGISTRY[command[0]].traits:
             errors[position] = _RULES_CHANGED + _REASONS[b"command"]
     return errors
 

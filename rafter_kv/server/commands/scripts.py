@@ -6,7 +6,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data.commands.combining import combined
@@ -79,17 +78,15 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
 
     def ask(connection: ClientConnection, command: list[bytes]) -> Result:
         slot, position = connection.own_slot(), connection.current_position
-        has_effects = connection.front_end.feature_level >= EFFECTS_LEVEL
         groups = connection.groups
-        if has_effects and len(groups.groups) == 1:
+        if len(groups.groups) == 1:
             # If the group has split meanwhile, this is refused and rerouted as a transaction.
             run = [RUN, connection.packed_rules, spec.name, *command[1:]]
             groups.submit(groups.groups[0], run, spec.is_write, slot, position)
-        elif has_effects and changes_functions(command):
+        elif changes_functions(command):
             connection.execute_alone(slot, position, [*command])
         else:
-            part = [*([RUN, b""] if has_effects else []), spec.name, *command[1:]]
-            _ask_groups(groups, spec, part, slot, position)
+            _ask_groups(groups, spec, [RUN, b"", spec.name, *command[1:]], slot, position)
         return PENDING
 
     return bind_handler(replace(spec, operation=None), ask)
@@ -121,8 +118,6 @@ def _ask_groups(
 def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
     """SCRIPT KILL and FUNCTION KILL: ask all leaders, past the requests that wait there."""
     front_end = connection.front_end
-    if front_end.feature_level < EFFECTS_LEVEL:
-        return _NOT_BUSY
     lanes, lane = front_end.lanes, front_end.lanes.take()
     if not lane:
         return "-BUSY Too many cross-group transactions are in flight; retry later"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import LARGE_REQUESTS_LEVEL, TRANSACTIONS_LEVEL
+from rafter_core.features import TRANSACTIONS_LEVEL
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.declare import EACH
 from rafter_kv.results import OK
@@ -27,11 +27,8 @@ local: Final = server_commands(group="transactions")
        traits=Trait.INDEPENDENT)  # fmt: skip
 def _multi(connection: ClientConnection, _command: list[bytes]) -> Result:
     limits = connection.front_end.limits
-    if connection.front_end.feature_level >= LARGE_REQUESTS_LEVEL:
-        spare_bytes = connection.front_end.clients.memory.spare_bytes
-        connection.queued = QueuedCommands(limits.query_buffer_bytes_max, spare_bytes, limits.fits)
-    else:
-        connection.queued = QueuedCommands(limits.unanswered_bytes_max)
+    spare_bytes = connection.front_end.clients.memory.spare_bytes
+    connection.queued = QueuedCommands(limits.query_buffer_bytes_max, spare_bytes, limits.fits)
     return OK
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.front_end import ClientConnection
@@ -28,12 +27,7 @@ AFTER_FAILURE: Final = RequestOutcome(
 
 def is_ordered(connection: ClientConnection) -> bool:
     """Return whether a connection's order has to hold across groups."""
-    front_end = connection.front_end
-    return (
-        front_end.limits.orders_across_groups
-        and not connection.answers_for_shard
-        and front_end.feature_level >= EFFECTS_LEVEL
-    )
+    return connection.front_end.limits.orders_across_groups and not connection.answers_for_shard
 
 
 def has_outage(replies: list[Result]) -> bool:
@@ -112,7 +106,7 @@ class CommandOrder:
         """Submit a run unless it could overtake earlier commands; return whether it was."""
         front_end = self._connection.front_end
         transaction, table = Transaction(self._connection, run), front_end.table
-        chosen = plan(transaction, table, front_end.feature_level)
+        chosen = plan(transaction, table)
         group = chosen.group if chosen.is_plain else 0
         is_same = group == self._group and table.epoch == self._epoch
         if not (is_first or (group and is_same)):

@@ -17,7 +17,6 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.command_spec import CommandSpec, Trait
@@ -27,7 +26,7 @@ from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.effects import MESSAGES
 from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND, ticks_of
 from rafter_kv.resp.reply_encoding import Encoder
-from rafter_kv.results import CROSS_SLOT, NO_ARRAY, CommandError, Result, is_error
+from rafter_kv.results import NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.permissions import recheck, revoked_commands
 from rafter_kv.server.commands.table import COMMANDS
@@ -109,11 +108,8 @@ def execute_alone(
     connection: ClientConnection, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     """See `CommandSource.execute_alone`."""
-    if connection.can_execute_alone():
-        command[0] = _spec_of(command).name
-        submit_held(connection, [Step(connection.database, command, slot, position)])
-    else:
-        deliver((slot,), (position,), (CROSS_SLOT,))
+    command[0] = _spec_of(command).name
+    submit_held(connection, [Step(connection.database, command, slot, position)])
 
 
 def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> Result:
@@ -226,7 +222,7 @@ class _Execution(ReplySlot):
     def _is_own(self, spec: CommandSpec, is_interactive: bool) -> bool:
         if spec.handler is None and spec.name != _MEMORY_USAGE:
             return False
-        if spec.name not in DATA_COMMANDS or self._client.front_end.feature_level < EFFECTS_LEVEL:
+        if spec.name not in DATA_COMMANDS:
             return True
         return spec.name == _MEMORY_USAGE and not is_interactive
 
@@ -234,7 +230,7 @@ class _Execution(ReplySlot):
         """Start the transaction, and hold the connection if later commands could overtake it."""
         connection, front_end = self._client, self._client.front_end
         has_reports = self._prepare(transaction)
-        is_plain = plan(transaction, front_end.table, front_end.feature_level).is_plain
+        is_plain = plan(transaction, front_end.table).is_plain
         if has_reports or self._own or not is_plain:
             self.hold = connection.hold(WaitReason.COMMAND)
         if self.hold is None or (is_plain and transaction.steps):
@@ -256,11 +252,11 @@ class _Execution(ReplySlot):
 
     def _prepare(self, transaction: Transaction) -> bool:
         """Complete the record of a transaction; return whether its scripts report their reads."""
-        connection, level = self._client, self._client.front_end.feature_level
+        connection = self._client
         if not transaction.is_small:
             transaction.user = connection.packed_rules
             names = {*(self.commands or [self.command or b""])}
-            if level >= EFFECTS_LEVEL and names & MESSAGES and names & RUNNING_SCRIPTS:
+            if names & MESSAGES and names & RUNNING_SCRIPTS:
                 # Only the messages that one shard sends stay in order.
                 self._messages = {}
                 transaction.messages, transaction.is_interactive = self._messages, True

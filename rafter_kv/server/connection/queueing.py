@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import FEATURE_LEVEL, TRANSACTIONS_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
@@ -82,5 +82,5 @@ def _check(front_end: FrontEnd, spec: CommandSpec, command: list[bytes]) -> str 
         return "-ERR Command not allowed inside a transaction"
     if front_end.clients.founding_obstacle:
         return founding_refusal(front_end)
-    level = max(TRANSACTIONS_LEVEL, spec.needed_level(command))
+    level = spec.needed_level(command)
     return level_refusal(command, level, front_end) if level > front_end.feature_level else None

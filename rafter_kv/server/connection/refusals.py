@@ -8,10 +8,7 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EFFECTS_LEVEL, LARGE_REQUESTS_LEVEL
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server.commands.client_line import log_refusal
 from rafter_kv.server.commands.local_command import unknown_command
@@ -30,10 +27,6 @@ _HTTP_NAMES: Final = frozenset((b"POST", b"HOST:"))
 _TRANSACTION_MARKS: Final = commands_with(Trait.ENDS_MULTI) | {b"MULTI"}
 _LOGINS: Final = commands_with(Trait.LOGS_IN)
 _NO_LOGIN: Final = RefusedCommand("-NOPERM This user cannot log in within a transaction")
-_NO_SCRIPTS: Final = RefusedCommand(
-    f"-NOPERM Scripts of restricted users need feature level {EFFECTS_LEVEL}: upgrade and start "
-    "all nodes, see rafter-cli status"
-)
 _SHUT_OUT: Final = RefusedCommand(
     "-CLUSTERDOWN The other nodes reject this node, see its log; nothing was executed"
 )
@@ -62,23 +55,6 @@ def refuse_long_keys(commands: list[list[bytes]], limit: int) -> None:
         route = valid_route(command)
         if route is not None and any(len(key) > limit for key in route.spec.keys(command)):
             commands[position] = RefusedCommand(f"-ERR key exceeds the limit of {limit} bytes")
-
-
-def refuse_large_requests(
-    commands: list[list[bytes]], total_bytes: int, front_end: FrontEnd
-) -> None:
-    """Refuse the commands that are too large for older nodes, while there may be any."""
-    if total_bytes <= LEVEL_3_VALUE_BYTES_MAX or front_end.feature_level >= LARGE_REQUESTS_LEVEL:
-        return
-    limit = front_end.limits.unanswered_bytes_max
-    for position, command in enumerate(commands):
-        if max(map(len, command)) > LEVEL_3_VALUE_BYTES_MAX or sum(map(len, command)) > limit:
-            commands[position] = RefusedCommand(
-                f"-ERR a value above {LEVEL_3_VALUE_BYTES_MAX} bytes "
-                f"or a request above {limit} bytes "
-                f"needs feature level {LARGE_REQUESTS_LEVEL}: upgrade and start all nodes, "
-                "see rafter-cli status"
-            )
 
 
 def refuse_above_level(
@@ -181,8 +157,6 @@ def refuse_forbidden(
             commands[position] = RefusedCommand(f"-NOPERM {forbidden.text}")
             context = b"multi" if is_transaction else b"toplevel"
             log_refusal(connection, forbidden.reason, forbidden.about, user.name, context)
-        elif route.name in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
-            commands[position] = _NO_SCRIPTS
         elif route.name in _LOGINS or route.name == b"RESET":
             return position + 1
         elif route.name in _TRANSACTION_MARKS:

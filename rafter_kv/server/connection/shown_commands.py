@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from rafter_core.features import SCRIPT_MONITOR_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -63,11 +62,7 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
             event = FAST_COMMAND if _has_flag(name, "fast") else COMMAND
             watch.latencies.add(event, microseconds // 1000)
     slow_ticks = settings.slow_microseconds * TICKS_PER_MICROSECOND
-    if not watch.statistics.has_times():
-        if 0 <= settings.slow_microseconds <= microseconds:
-            for name, position in _first_positions(slot).items():
-                _log_slow(connection, name, requests[position], microseconds)
-    elif 0 <= slow_ticks <= slot.total_ticks():
+    if 0 <= slow_ticks <= slot.total_ticks():
         for position, name in enumerate(slot.names()):
             ticks = slot.times[position]
             if name and ticks >= slow_ticks:
@@ -108,9 +103,7 @@ def show_waiting(connection: ClientConnection, slot: ReplySlot) -> None:
 
 def shows_scripts(connection: ClientConnection) -> bool:
     """Return whether scripts have to pass through `watch_scripts`."""
-    front_end = connection.front_end
-    is_monitored = front_end.clients.statistics.watched_microseconds == ALWAYS
-    return is_monitored and front_end.feature_level >= SCRIPT_MONITOR_LEVEL
+    return connection.front_end.clients.statistics.watched_microseconds == ALWAYS
 
 
 def watch_scripts(connection: ClientConnection, transaction: Transaction, slot: ReplySlot) -> None:

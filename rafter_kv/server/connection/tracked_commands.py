@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from rafter_core.features import TRACKING_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
@@ -41,14 +40,13 @@ def valid_spec(command: list[bytes]) -> CommandSpec | None:
 def marks_writes(connection: ClientConnection) -> bool:
     """Return whether the client's writes carry its identity, for NOLOOP."""
     tracking = connection.tracking
-    is_noloop = tracking is not None and bool(tracking.writer)
-    return is_noloop and connection.front_end.feature_level >= TRACKING_LEVEL
+    return tracking is not None and bool(tracking.writer)
 
 
 def needs_transaction(connection: ClientConnection, command: list[bytes]) -> bool:
     """Return whether the next command has to pass through `track_transaction`."""
     tracking = connection.tracking
-    if tracking is None or connection.front_end.feature_level < TRACKING_LEVEL:
+    if tracking is None:
         return False
     spec = valid_spec(command)
     if spec is None or spec.name not in DATA_COMMANDS:
@@ -99,13 +97,12 @@ def track_transaction(
     tracking, steps = connection.tracking, transaction.steps
     if tracking is None:
         return False
-    has_reports = connection.front_end.feature_level >= TRACKING_LEVEL
     scripts: list[tuple[Step, bool]] = []
     choice = object()
     for step in steps:
         spec = DATA_COMMANDS[step.command[0]]
         is_cached = tracking.caches(choice if transaction.is_atomic else step.command)
-        if has_reports and spec.name in RUNNING_SCRIPTS:
+        if spec.name in RUNNING_SCRIPTS:
             scripts.append((step, is_cached))
         else:
             _track_named_keys(connection, spec, step.command, is_cached)

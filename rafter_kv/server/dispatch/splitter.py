@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import EVENTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Incremental, Slices, Work
 from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
@@ -99,13 +98,13 @@ class Split:
 
 
 def splitting(
-    spec: CommandSpec, command: list[bytes], group_by_slot: Sequence[int], level: int
+    spec: CommandSpec, command: list[bytes], group_by_slot: Sequence[int]
 ) -> Incremental[Split]:
     """Split a command incrementally: by members if it has a `Division`, otherwise by keys."""
     if spec.division is not None:
         split = Split(spec.division.joining)
         parts = yield from _by_members(spec.division, command)
-        split.is_enclosed = spec.is_write and len(parts) > 1 and level >= EVENTS_LEVEL
+        split.is_enclosed = spec.is_write and len(parts) > 1
         group = group_by_slot[slot_of(command[spec.first_key])]
         split.by_group[group] = as_one_command(parts) if split.is_enclosed else parts
         return split
@@ -239,7 +238,7 @@ def _submit_large(
 ) -> Work:
     while True:
         table = front_end.table
-        split = yield from splitting(spec, command, table.group_by_slot, front_end.feature_level)
+        split = yield from splitting(spec, command, table.group_by_slot)
         if front_end.table is table:
             break
     if slot.is_abandoned():  # the commands before it may have been dropped meanwhile

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
-from rafter_core.features import SEARCH_PORTIONS_LEVEL
 from rafter_core.slices import Incremental
 from rafter_kv.costs import keeping_result
 from rafter_kv.data.algorithms.patterns import literal_prefix
@@ -179,8 +178,6 @@ class SearchBudget:
     def _should_let_go(self, groups: LockedGroups) -> bool:
         """Ask for waiters. One that has left still counts, since its router may send it again."""
         self._checked_seconds = self._seconds
-        if groups.level < SEARCH_PORTIONS_LEVEL:
-            return False
         seconds, is_taking = groups.waiters()
         self._is_awaited |= seconds > 0 or groups.is_shared
         self._waited_seconds = max(self._waited_seconds, seconds)

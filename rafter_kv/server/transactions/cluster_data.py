@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 
-from rafter_core.features import LOADED_SCRIPTS_LEVEL
 from rafter_kv.data.command_spec import CommandSpec, Routing
 from rafter_kv.data.commands.combining import combined
 from rafter_kv.data.commands.scripts import SOURCE
@@ -170,8 +169,7 @@ class ClusterData(ScriptData):
     def keep_script(self, program: Program) -> None:
         if program.name not in self._cached:
             self._cached[program.name] = program
-            has_level = self.participants.front_end.feature_level >= LOADED_SCRIPTS_LEVEL
-            load = [RUN, b"", b"SCRIPT|LOAD", EVICTABLE if has_level else b"LOAD", program.source]
+            load = [RUN, b"", b"SCRIPT|LOAD", EVICTABLE, program.source]
             self._send(self.participants.coordinator, 0, load, _ignore)
 
     def find_function(self, name: bytes) -> Program | None:

@@ -20,7 +20,7 @@ class MemberReport(NamedTuple):
     line: str
     results: list[Any] | None
     times: list[int] | None = None
-    """If the request `wants_details`: the execution time of each step."""
+    """The execution time of each step."""
     may_publish: bool = True
     """Sent with `times`: whether its effects may have a message."""
 

@@ -55,9 +55,9 @@ class Page:
         """Return the share of each of `strings` in the execution time of their MGET."""
         return self.times[1 + len(self.commands)] // len(self.strings)
 
-    def checks(self, version: bytes, lists_changes: bool) -> list[list[bytes]]:
-        """Return the commands that ask whether `keys` have changed since a version, or which."""
-        keys, since = self.keys, version + LIST_CHANGES if lists_changes else version
+    def checks(self, version: bytes) -> list[list[bytes]]:
+        """Return the commands that ask which of `keys` have changed since a version."""
+        keys, since = self.keys, version + LIST_CHANGES
         return [
             with_database(self.database, [VERSION, since, *keys[at : at + PAGE_KEYS]])
             for at in range(0, len(keys), PAGE_KEYS)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_kv.data.command_spec import Routing
 from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
@@ -34,7 +33,7 @@ class StepRunner:
 
     def __init__(self, environment: ScriptEnvironment) -> None:
         self._environment = environment
-        self.forwards_scripts = environment.front_end.feature_level >= EFFECTS_LEVEL
+        self.forwards_scripts = True
         """Whether a script among other commands is tried at the leader of its declared keys."""
         self.steps = 0
         """Counts the steps that were started."""

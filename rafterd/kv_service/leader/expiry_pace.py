@@ -13,7 +13,7 @@ _QUOTA_MAX: Final = 1 << 19
 
 
 class ExpiryPace:
-    """Decides how much expired data each log entry removes. On the leader, from feature level 4.
+    """Decides how much expired data each log entry removes. Runs on the leader.
 
     While expired data is left over, the group must not grow: the quota doubles with each entry that
     leaves the group above its smallest size since then, and halves otherwise. So removal keeps up

@@ -176,25 +176,16 @@ def _note_progress(route: KvRoute, owners: Owners, now_seconds: float) -> None:
             each.prolong(now_seconds)
 
 
-def note_owner(
-    outbound: KvBatch, at: int, is_exact: bool, owners: Owners, now_seconds: float
-) -> bool:
+def note_owner(outbound: KvBatch, at: int, owners: Owners, now_seconds: float) -> bool:
     """Row 3: record the owner of the command at a position; return whether it has one.
 
-    A position past the end stands for the work of others, and a shared commit has no owner. Unless
-    the position `is_exact`, which needs feature level 4, all connections of the batch are owners.
+    A position past the end stands for the work of others, and a shared commit has no owner.
     """
     route, slots = outbound.kv_route, outbound.slots
     slot = slots[at] if at < len(slots) else None
     if slot is None or (isinstance(slot, Replies) and slot.is_shared()):
         return False
-    if route.main is None:
-        owners.add(route.lane, route, now_seconds)
-    elif is_exact:
-        owners.add(slot.source, route, now_seconds)
-    else:
-        for each in slots:
-            owners.add(each.source, route, now_seconds)
+    owners.add(route.lane if route.main is None else slot.source, route, now_seconds)
     return True
 
 

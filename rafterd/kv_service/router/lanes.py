@@ -9,7 +9,6 @@ The lanes also renew the leases of the transactions that are prepared on them.
 from collections.abc import Callable
 from typing import Final
 
-from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.data.machine.direct_requests import Lease
 from rafter_kv.data.machine.steps import (
     TOGETHER,
@@ -102,9 +101,6 @@ class RouterLanes(TransactionLanes):
     def now_ms(self) -> int:
         return self._clock.elapsed_ms() + self._clock.epoch_ms
 
-    def has_timing(self) -> bool:
-        return self._router.feature_level >= EFFECTS_LEVEL
-
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         step = decode_unit(commands) if is_commit_step(commands) else None
         lease = self._leases.get(lane)
@@ -122,7 +118,7 @@ class RouterLanes(TransactionLanes):
 
     def tick(self) -> None:
         """Renew leases, and tell the groups which of their transactions are finished."""
-        if self._leases and self.has_timing():
+        if self._leases:
             self._renew(self._clock.elapsed_ms())
         for coordinator in [*self._finished]:
             numbers = self._finished[coordinator]

@@ -61,7 +61,6 @@ class NodeWatch(CommandWatch):
         self._schedule = schedule
         self._listening: list[int] = []  # other shards that have monitors
         super().__init__(clients.statistics, clients.pause, settings, shard, shared.shards)
-        clients.statistics.feature_level = lambda: shared.feature_level
         others = [other for other in range(shared.shards) if other != shard]
         self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
         self.search = ClientSearch(shard, self._queries, self.answer)

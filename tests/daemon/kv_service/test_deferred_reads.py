@@ -2,7 +2,6 @@
 
 import pytest
 
-from rafter_core.features import REPLY_LIMIT_LEVEL
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.server.front_end.client_memory import MemoryHolder
 from rafter_kv.server.front_end.connection_state import Event
@@ -48,7 +47,6 @@ class Client(MemoryHolder):
 @pytest.fixture
 def bench():
     bench = RouterBench()
-    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL)
     bench.router.deferred.memory.limit_bytes = 0
     bench.lead(2, 1)
     return bench
@@ -101,7 +99,6 @@ def test_a_later_batch_does_not_overtake_a_read_that_may_be_deferred(bench):
 )
 def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes, read_count):
     bench = RouterBench(batches_max=batches_max)
-    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL)
     bench.lead(2, 1)
     write, reads = "SET other " + "w" * write_bytes, Client(has_room=False).slot(read_count)
     bench.submit(write, connection=Client())
@@ -117,7 +114,6 @@ def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes
 
 def test_reads_stay_limited_if_their_batch_has_the_most_commands():
     bench = RouterBench(batches_max=1)
-    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL)
     bench.lead(2, 1)
     bench.submit(*["GET small"] * (BATCH_COMMANDS_MAX - 10), connection=Client())
     bench.submit(*["GET large"] * 20, connection=Client(has_room=False))
@@ -155,14 +151,6 @@ def test_a_read_that_an_older_leader_has_dropped_is_repeated_unless_a_write_foll
     bench.reply(bench.tick(0.1)[0].request, results=[dropped])
     assert serve(bench, 0.1) == ["GET small"]
     assert (read.replies, mixed.replies) == ([b"v"], [dropped, 1])
-
-
-def test_no_limit_is_sent_while_another_node_may_be_older():
-    bench = RouterBench()
-    bench.shared.set_feature_level(REPLY_LIMIT_LEVEL - 1)
-    bench.lead(2, 1)
-    bench.send("GET large", connection=Client())
-    assert [each.request.limit for each in bench.taken()] == [None]
 
 
 @pytest.mark.parametrize("limit", [[-1, 1, []], [1, "1", []], [1, 1, 0], [1, 1, [None]]])

@@ -79,18 +79,16 @@ def test_a_script_sees_what_a_feed_has_removed_just_before(removal):
     bench.check_follower()
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_memory_is_reclaimed_only_once_all_nodes_know_the_command(level):
+def test_a_node_that_lacks_memory_trims_the_stream_of_a_feed():
     bench = with_a_large_stream(has_values=True)
     bench.send("fill", *["SET a " + "v" * 50_000] * 4)
     bench.settle()
-    bench.machine.feature_level = lambda: level
     trimming = FeedTrimming(LanesTo(bench), {1: bench.service})
     trimming.housekeep()
-    assert bool(trimming.trimmable_bytes(1)) == (level == 4)
+    assert trimming.trimmable_bytes(1)
     trimming.follow_memory(1 << 20, 1)
     bench.send("length", "XLEN s", sequence=0)
-    assert bench.settle()["length"] == (1 if level == 4 else 104)
+    assert bench.settle()["length"] == 1
 
 
 @pytest.mark.parametrize(("maxbytes", "length"), [(0, 104), (1000, 1)])

@@ -83,10 +83,6 @@ def test_a_prepared_part_follows_the_decision_of_its_coordinator_group() -> None
         shard.service.holds = [(7, 3)]
         shard.unfinished.poll()
         shard.unfinished.poll()
-        if answer[0]:  # its shard has another second
-            assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
-            assert not shard.steps
-            shard.unfinished.poll()
         assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
         assert shard.answer() == [(1, last)]
         assert shard.lanes.in_flight == 0

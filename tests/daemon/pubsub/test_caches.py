@@ -20,10 +20,9 @@ def forget(key: bytes) -> bytes:
 class Bench:
     """Shard (1, 1) leads the only group."""
 
-    def __init__(self, level=3, nodes=NODES, seed=1):
+    def __init__(self, nodes=NODES, seed=1):
         self.world = World(nodes, seed)
         for shared in self.world.shared.values():
-            shared.set_feature_level(level)
             shared.set_route(1, 1, 1)
         self.world.shared[1].set_group(1, GroupCounter.STATE, GroupState.SERVING)
         self.leader = self.world.shards[1, 1]
@@ -50,14 +49,6 @@ def test_the_clients_of_all_shards_get_a_change():
     bench.owners.forget([b"a", b"c"])
     bench.wait(3)
     assert [client.pushed for client in clients] == [[forget(b"a")]] * len(clients)
-
-
-def test_below_level_3_no_message_leaves_the_node():
-    bench = Bench(level=2)
-    near, far = bench.cache((1, 0)), bench.cache((2, 0))
-    bench.owners.forget([b"a"])
-    bench.wait(1.5)
-    assert (near.pushed, {*far.pushed}) == ([forget(b"a")], {FORGET_ALL})
 
 
 def test_a_subscription_ends_after_the_last_client():

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from rafter_kv.server.front_end.message_hub import CHANNEL
 from tests.daemon.pubsub.kit import NODES, Listener, World
 
 UNEQUAL = {1: 2, 2: 4, 3: 3}
@@ -24,18 +23,6 @@ def test_messages_and_subscriptions_use_only_the_links_between_partners():
     for (node, shard), (other, its), _ in crossed:
         assert its == shard % UNEQUAL[other] or shard == its % UNEQUAL[node]
     assert sum(b"news" in item for *_, item in crossed) == 2 * len(clients)
-
-
-def test_a_node_of_level_5_gets_only_the_items_of_that_level():
-    world = World(UNEQUAL, levels={2: 5})
-    clients = world.subscribe_all(b"news")
-    for shard in world.shards.values():
-        assert world.result(shard.publish(b"news", b"1")) == len(clients)
-    asker = world.shards[1, 0]
-    counts = asker.ask(lambda *at: asker.hub.count_subscribers(CHANNEL, [b"news"], *at))
-    assert world.result(counts) == [b"news", len(clients)]
-    sent = {(item[0], len(item)) for at, to, item in world.take_posted() if at[0] != to[0] == 2}
-    assert sent == {(1, 5), (2, 2), (3, 5), (4, 3), (5, 4)}
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.results import Result
 
 ANY_KEY: Final = -1
@@ -99,11 +98,6 @@ class KeyWaits:
     """
 
     __slots__ = ()
-
-    @property
-    def feature_level(self) -> int:
-        """The feature level of the cluster."""
-        return FEATURE_LEVEL
 
     def note_start(self, waiter: KeyWaiter) -> None:
         """Give a command its place in the order of arrival, before it registers."""

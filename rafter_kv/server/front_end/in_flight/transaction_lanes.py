@@ -63,10 +63,6 @@ class TransactionLanes:
         """Return the wall-clock time."""
         raise NotImplementedError
 
-    def has_timing(self) -> bool:
-        """Return whether all groups accept TIMING: from feature level 2 on."""
-        return False
-
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         """Have a group execute a step; the results fill `slot` from the beginning.
 

@@ -6,13 +6,11 @@ it contains the log, the other nodes and the commands before it. Its *execution 
 work on the command itself, wherever that was done.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from rafter_core.features import EXECUTION_TIMES_LEVEL
 from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.results import is_error
 from rafter_kv.server.front_end.discovery.expected_slots import ExpectedSlots
@@ -77,7 +75,6 @@ class ClientStatistics:
     """
 
     __slots__ = (
-        "_has_times",
         "_last",
         "_last_command",
         "changes",
@@ -85,7 +82,6 @@ class ClientStatistics:
         "commands",
         "errors",
         "expected_slots",
-        "feature_level",
         "reads",
         "refusals",
         "reply_bytes",
@@ -108,19 +104,11 @@ class ClientStatistics:
         """By full name, such as CLIENT|ID."""
         self.errors: dict[str, int] = {}
         """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
-        self.feature_level: Callable[[], int] = lambda: EXECUTION_TIMES_LEVEL
-        self._has_times = False
         self.refusals: dict[WaitReason, int] = {}
         """The -BUSY replies among them."""
         # Clients mostly ask the same again.
         self._last_command = b""
         self._last = CommandCount()
-
-    def has_times(self) -> bool:
-        """Return whether all leaders report execution times. Until then, latency stands in."""
-        if not self._has_times:
-            self._has_times = self.feature_level() >= EXECUTION_TIMES_LEVEL
-        return self._has_times
 
     def count(self, slot: ReplySlot, now_seconds: float) -> bool:
         """Count the commands of a slot whose replies are written now.
@@ -129,8 +117,6 @@ class ClientStatistics:
         """
         self.changes += 1
         microseconds: i64 = i64((now_seconds - slot.began_seconds) * 1_000_000.0)
-        if not self.has_times():
-            slot.times = [microseconds * TICKS_PER_MICROSECOND] * len(slot.replies)
         commands, bucket, ticks = slot.commands, bucket_of(microseconds), slot.total_ticks()
         if commands is None:
             command = slot.command

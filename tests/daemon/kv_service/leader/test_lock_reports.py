@@ -7,11 +7,9 @@ from rafterd.multiraft.routing.requests import ReplyStatus, Request
 from tests.daemon.script_bench import COORDINATOR, ScriptBench
 
 
-def blocked(*, is_level_2: bool = True) -> ScriptBench:
+def blocked() -> ScriptBench:
     """Return a leader at which a write (ticket 2) waits for a lock, and a read (3) behind it."""
     bench = ScriptBench()
-    bench.machine.has_new_formats = lambda: True  # since level 1
-    bench.machine.feature_level = lambda: 2 if is_level_2 else 1
     bench.send("hold", [TOGETHER], "RAFTER.HOLD 7 2 0 0", "SET k 1", origin=COORDINATOR)
     bench.settle()
     bench.send("write", "SET free 1", "INCR k")
@@ -37,12 +35,6 @@ def test_a_report_names_the_commands_that_touch_locked_keys() -> None:
     ]
 
 
-def test_routers_of_level_1_get_no_reports() -> None:
-    bench = blocked(is_level_2=False)
-    bench.wait(0.2)
-    assert bench.taken() == []
-
-
 def test_a_recall_counts_only_if_it_names_the_last_attempt_of_its_route() -> None:
     bench = blocked()
     recall(bench, 2, 1)
@@ -55,7 +47,7 @@ def test_a_recall_counts_only_if_it_names_the_last_attempt_of_its_route() -> Non
 
 
 def test_a_read_does_not_pass_a_waiting_write_that_is_sent_again() -> None:
-    bench = blocked(is_level_2=False)
+    bench = blocked()
     bench.resend("write")
     assert bench.settle() == {}
     bench.resend("read")

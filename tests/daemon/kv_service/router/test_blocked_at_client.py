@@ -57,7 +57,6 @@ class Side:
 
     def __init__(self, cluster: "Cluster", node: int) -> None:
         self.shared = SharedState(1, 1)
-        self.shared.set_feature_level(1)
         self.cluster = cluster
         self.node = node
         self.now_seconds = 10.0
@@ -226,9 +225,8 @@ def test_waiters_register_again_if_the_leader_notices_a_link_late() -> None:
     assert waiter.told == ["queued", "queued", "called"]
 
 
-def test_a_leader_that_has_not_learned_the_feature_level_asks_for_the_waiters_it_forgets() -> None:
+def test_a_leader_asks_for_the_waiters_it_forgets() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
-    cluster.sides[1].shared.set_feature_level(0)
     cluster.sides[3].waits.begin(waiter, 1)
     cluster.deliver()
     cluster.sides[1].waits.link_changed(3, 0, True)
@@ -273,17 +271,6 @@ def test_waiters_follow_a_new_table_some_at_a_time() -> None:
     assert [waiter for waiter in waiters if not waiter.told] == waiters[-1:]
     waits.tick()
     assert all(waiter.told == ["replanned"] for waiter in waiters)
-
-
-def test_level_1_sends_only_what_its_nodes_know() -> None:
-    cluster, waiter = Cluster(), Waiter()
-    waiter.places[1] = AwaitedKeys(1, 0, "stream", [b"s"], [b"1"], b"group", 5)
-    cluster.sides[1].service.sizes.set(b"s", 2, "stream")
-    cluster.sides[3].waits.begin(waiter, 1)
-    _, _, item = cluster.items.pop()
-    assert item == [0, 1, 1, 0, 0, "stream", [b"s"], [b"1"]]
-    cluster.sides[1].waits.receive(3, 0, [item])
-    assert cluster.items == [(1, 3, [2, 1, 1, 1])]
 
 
 def test_each_awaited_key_counts_once() -> None:

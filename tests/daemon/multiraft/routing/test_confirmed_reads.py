@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_core.features import CONFIRMATION_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.results import Result
@@ -72,19 +71,11 @@ def test_a_replica_confirms_only_its_leader_and_only_while_it_is_in_service() ->
     assert bench.service.confirm(2) is None
 
 
-@pytest.mark.parametrize(
-    ("level", "command", "expected"),
-    [
-        (CONFIRMATION_LEVEL, "GET k", (1, 5)),
-        (CONFIRMATION_LEVEL, "SET k 1", None),
-        (CONFIRMATION_LEVEL - 1, "GET k", None),
-    ],
-)
+@pytest.mark.parametrize(("command", "expected"), [("GET k", (1, 5)), ("SET k 1", None)])
 def test_a_router_confirms_only_reads_that_follow_no_other_batch(
-    level: int, command: str, expected: tuple[int, int] | None
+    command: str, expected: tuple[int, int] | None
 ) -> None:
     bench = leading()
-    bench.shared.set_feature_level(level)
     bench.send(command)
     bench.send("GET k")
     assert [sent.request.confirmation for sent in bench.taken()] == [expected, None]

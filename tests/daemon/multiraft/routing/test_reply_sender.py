@@ -22,7 +22,6 @@ class Links:
         self.result_bytes_max = 1 << 30
         self.dialled: set[tuple[int, int]] = set()
         self.is_full = False
-        self.levels = {2: 7}
         self.posted: list[tuple[int, int, Reply]] = []
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
@@ -56,7 +55,7 @@ REQUEST = Request(Batch(1, 1, 0, 1, [[b"GET", b"k"]], []), 7, 1, origin=(2, 1))
 
 def reply_sender(links: Links) -> ReplySender:
     bench = RouterBench()
-    return ReplySender(links, bench.router, bench.scheduler, links.levels.get)
+    return ReplySender(links, bench.router, bench.scheduler)
 
 
 def _reply(ticket: int, results: Sequence[object]) -> Reply:
@@ -174,47 +173,3 @@ def test_a_reply_of_many_items_waits_as_one() -> None:
     links.up.add((2, 1))
     assert [answers.send_waiting() for _ in range(4)] == [True, True, True, False]
     assert [reply.is_last for _, _, reply in links.posted[-3:]] == [False, False, True]
-
-
-def test_held_replies_keep_their_order_and_are_lost_with_their_link() -> None:
-    links = Links()
-    links.up.add((2, 1))
-    answers = reply_sender(links)
-    releases = [answers.hold(2, (2, 1)), answers.hold(1, (2, 0))]  # of other groups and shards
-    answers.write(REQUEST, _reply(0, []))
-    for ticket in (1, 2):
-        releases.insert(ticket - 1, answers.hold(1, (2, 1)))
-        answers.write(REQUEST, _reply(ticket, []))
-    for release in reversed(releases):
-        assert len(links.posted) == 1
-        release()
-    release = answers.hold(1, (2, 1))
-    answers.write(REQUEST, _reply(3, []))
-    answers.link_changed(2, 1, is_up=False)
-    release()
-    assert [reply.ticket for *_, reply in links.posted] == [0, 1, 2]
-
-
-def test_a_node_that_returns_with_an_older_version_gets_no_status_that_it_lacks() -> None:
-    links = Links()
-    answers = reply_sender(links)
-    release = answers.delay(REQUEST, [0])
-    answers.write(REQUEST, _reply(7, [1]))
-    release()
-    links.levels[2] = 6
-    links.up.add((2, 1))
-    answers.link_changed(2, 1, is_up=True)
-    assert [reply.status for *_, reply in links.posted] == [ReplyStatus.DONE]
-
-
-def test_below_level_7_only_a_node_that_supports_it_gets_execution_times() -> None:
-    links, bench = Links(), RouterBench()
-    links.up.add((2, 1))
-    answers = ReplySender(links, bench.router, bench.scheduler, links.levels.get)
-    assert bench.router.feature_level < 7
-    for level in (6, 7):
-        links.levels[2] = level
-        timed = _reply(level, [1])
-        timed.times = [5000]
-        answers.write(REQUEST, timed)
-    assert [bool(reply.times) for *_, reply in links.posted] == [False, True]

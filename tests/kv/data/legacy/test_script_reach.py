@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.data.legacy.script_reach import learn, stays_in_group
+from rafter_kv.data.legacy.script_reach import learn, touches_only_keys
 from rafter_kv.data.state.scripts import script_name
 
 RELEASE = (
@@ -25,9 +25,9 @@ RELEASE = (
         b"local key = KEYS[1] return redis.call('set', KEYS[1], '--[[', 'ex', 1) --[[ redis ]]",
     ],
 )
-def test_a_script_that_touches_only_its_keys_runs_in_their_group(source: bytes) -> None:
-    assert stays_in_group([b"EVAL", source, b"1", b"key"])
-    assert stays_in_group([b"EVALSHA", script_name(source), b"1", b"key"])
+def test_a_script_that_touches_only_its_keys_is_recognized(source: bytes) -> None:
+    assert touches_only_keys([b"EVAL", source, b"1", b"key"])
+    assert touches_only_keys([b"EVALSHA", script_name(source), b"1", b"key"])
 
 
 @pytest.mark.parametrize(
@@ -54,17 +54,16 @@ def test_a_script_that_touches_only_its_keys_runs_in_their_group(source: bytes) 
         b"local text = '--' redis.call('get', ARGV[1])",
     ],
 )
-def test_a_script_that_may_touch_other_keys_runs_across_groups(source: bytes) -> None:
-    assert not stays_in_group([b"EVAL", source, b"1", b"key"])
-    assert stays_in_group([b"EVAL", source, b"1", b"{tag}key"])
+def test_a_script_that_may_touch_other_keys_is_not_trusted(source: bytes) -> None:
+    assert not touches_only_keys([b"EVAL", source, b"1", b"key"])
 
 
 def test_a_name_is_known_once_its_source_was_seen() -> None:
     source = b"return redis.call('strlen', KEYS[1])"
     command = [b"EVALSHA", script_name(source), b"1", b"key"]
-    assert not stays_in_group(command)
+    assert not touches_only_keys(command)
     assert learn(script_name(source), source)
-    assert stays_in_group(command)
+    assert touches_only_keys(command)
 
 
 @pytest.mark.parametrize(
@@ -89,14 +88,3 @@ def test_the_analysis_of_variables_is_bounded(names: int, uses: int, is_analysed
     source = b"".join(b"local a%d=KEYS[1] " % number for number in range(names - 1))
     source += b"local a = KEYS[1] redis.call('del'" + b",a" * uses + b")"
     assert learn(script_name(source), source) == is_analysed
-
-
-@pytest.mark.parametrize("name", ["keys", "SCAN", "dbsize", "flushdb"])
-def test_a_script_that_lists_all_keys_runs_across_groups_despite_hash_tags(
-    name: str,
-) -> None:
-    source = f"redis.call('del', KEYS[1]) return redis.call( '{name}', ARGV[1])".encode()
-    assert not stays_in_group([b"EVAL", source, b"1", b"{tag}key"])
-    assert not stays_in_group([b"EVALSHA", script_name(source), b"1", b"{tag}key"])
-    commented = b"-- " + source + b"\nreturn redis.call('get', ARGV[1])"
-    assert stays_in_group([b"EVAL", commented, b"1", b"{tag}key"])

@@ -1,6 +1,5 @@
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -38,19 +37,6 @@ def test_config_set_and_rewrite_are_refused_with_the_reason(client: RawClient) -
         b"settings are changed in the configuration file of rafterd\r\n"
     )
     assert client.command(b"CONFIG", b"REWRITE").startswith(b"-ERR ")
-
-
-@pytest.mark.parametrize("name", [b"maxmemory-clients", b"tracking-table-max-keys"])
-def test_settings_that_an_older_node_would_ignore_need_their_feature_level(server, client, name):
-    front_end = server.front_end
-    front_end.feature_level, front_end.older_nodes = 3, [2]
-    front_end.clients.user_list.cluster = SimpleNamespace(is_replicated=True)
-    assert b"needs feature level 4" in client.command(b"CONFIG", b"SET", name, b"1000000")
-
-
-def test_a_feed_option_that_an_older_node_would_ignore_needs_its_feature_level(server, client):
-    server.front_end.feature_level, server.front_end.older_nodes = 4, [2]
-    assert b"needs feature level 5" in client.command(b"RAFTER.FEED", b"CREATE", b"s", b"NOEVICT")
 
 
 def test_monitoring_settings_can_be_changed(server: FakeServer, client: RawClient) -> None:

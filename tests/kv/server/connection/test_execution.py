@@ -179,19 +179,6 @@ def test_keys_read_in_a_transaction_are_tracked(server: FakeServer) -> None:
         assert client.command(b"PING") == b"+PONG\r\n"
 
 
-@pytest.mark.parametrize("count", [2, 600])
-def test_keys_of_several_groups_are_refused_while_a_node_does_not_know_transactions(
-    count: int,
-) -> None:
-    front_end = FakeFrontEnd(4)
-    front_end.feature_level = 0
-    front_end.older_nodes = [2]
-    pairs = [word for number in range(count) for word in (b"%d" % number, b"v")]
-    with serving(front_end) as server, RawClient(server.port) as client:
-        assert client.command(b"MSET", *pairs).startswith(b"-CROSSSLOT ")
-        assert client.command(b"DBSIZE") == b":0\r\n"
-
-
 def test_messages_of_scripts_and_of_publish_keep_their_order(server: FakeServer) -> None:
     script = b"EVAL redis.call(ARGV[1],ARGV[2],ARGV[3]) 1 key%d PUBLISH c %d"
     commands = b"PUBLISH c 0", script % (1, 1), b"PUBLISH c 2", script % (3, 3), b"PUBLISH c 4"

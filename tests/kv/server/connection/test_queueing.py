@@ -15,7 +15,7 @@ def split(text: str) -> list[list[bytes]]:
 
 def in_transaction(front_end: FakeFrontEnd) -> RespConnection:
     connection = RespConnection(front_end)
-    connection.queued = QueuedCommands(1 << 20)
+    connection.queued = QueuedCommands(1 << 20, lambda: 0)
     return connection
 
 
@@ -52,15 +52,3 @@ def test_exec_with_arguments_ends_the_transaction() -> None:
     queue_commands(connection, commands, 0)
     assert connection.queued is None
     assert commands[2] == [b"SET", b"a", b"1"]
-
-
-def test_a_cluster_below_the_feature_level_queues_nothing() -> None:
-    front_end = FakeFrontEnd()
-    front_end.feature_level = 0
-    commands, connection = split("SET a 1; EXEC"), in_transaction(front_end)
-    queue_commands(connection, commands, 0)
-    (refused, _) = commands
-    assert isinstance(refused, RefusedCommand)
-    assert refused.reason.startswith("-ERR 'set' needs feature level 1, the cluster is at 0")
-    assert connection.queued is not None
-    assert connection.queued.is_refused

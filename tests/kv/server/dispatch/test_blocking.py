@@ -235,8 +235,8 @@ def test_a_client_is_unblocked_by_another(server: FakeServer) -> None:
         assert other.command(b"CLIENT", b"UNBLOCK", number, b"x").startswith(b"-ERR CLIENT UNBLOCK")
 
 
-@pytest.mark.parametrize(("groups", "level"), [(1, 2), (8, 2), (8, 1)])
-def test_streams_in_several_groups_are_read_as_one(groups: int, level: int) -> None:
+@pytest.mark.parametrize("groups", [1, 8])
+def test_streams_in_several_groups_are_read_as_one(groups: int) -> None:
     names = [b"s%d" % number for number in range(5)]
     with (
         serving(FakeFrontEnd(groups)) as server,
@@ -244,7 +244,6 @@ def test_streams_in_several_groups_are_read_as_one(groups: int, level: int) -> N
         redis.Redis(port=server.port, protocol=2) as other,
         ThreadPoolExecutor() as threads,
     ):
-        server.front_end.key_waits.level = level
         count = len({server.front_end.group_of(name) for name in names})
         other.xadd(names[3], {"a": 1}, id="1-0")
         other.xadd(names[1], {"a": 2}, id="2-0")
@@ -267,21 +266,16 @@ def test_streams_in_several_groups_are_read_as_one(groups: int, level: int) -> N
         wait_for_waiters(server, 0)
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_an_error_of_one_group_loses_no_entry_of_another(server: FakeServer, level: int) -> None:
+def test_an_error_of_one_group_loses_no_entry_of_another(server: FakeServer) -> None:
     with redis.Redis(port=server.port, protocol=2) as client:
         client.xgroup_create("a", "g", mkstream=True)
         client.xadd("a", {"f": 1}, id="1-0")
         of_a = server.front_end.group_of(b"a")
         other = next(name for name in "bcdef" if server.front_end.group_of(name.encode()) != of_a)
         streams = {"a": ">", other: ">"}
-        server.front_end.key_waits.level = level
-        if level == 1:
-            read: Any = client.xreadgroup("g", "c", streams, block=0)
-            assert read == [[b"a", [(b"1-0", {b"f": b"1"})]]]
         with pytest.raises(redis.ResponseError, match="NOGROUP"):
             client.xreadgroup("g", "c", streams, block=0)
-        assert client.xpending("a", "g")["pending"] == (level == 1)
+        assert client.xpending("a", "g")["pending"] == 0
 
 
 def test_a_reader_waits_for_thousands_of_streams(server: FakeServer) -> None:
@@ -387,11 +381,6 @@ def test_a_chain_has_only_valid_client_commands_of_its_group(
     server.call(server.front_end.release)
     replies = [worker.reply() for _ in range(4)]
     assert (replies[0], replies[1], replies[3]) == (array(b"k", b"a"), b":2\r\n", b":2\r\n")
-
-
-def test_there_are_no_chains_below_feature_level_4(server: FakeServer, worker: RawClient) -> None:
-    server.front_end.feature_level = 3
-    assert send_held(server, worker, b"BLPOP k 0; LLEN k") == 1
 
 
 def test_all_pops_of_a_chain_are_put_back_for_a_disconnected_client(

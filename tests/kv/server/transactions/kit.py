@@ -5,7 +5,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.machine.steps import step_of
 from tests.differential.trees import Tree, parse
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
@@ -73,10 +72,9 @@ def script(source: str, keys: str = "", *arguments: bytes, name: bytes = b"EVAL"
 
 
 @contextmanager
-def connected(groups: int = 4, level: int = FEATURE_LEVEL) -> Iterator[Client]:
+def connected(groups: int = 4) -> Iterator[Client]:
     """Serve so many groups, and check at the end that transactions have left nothing open."""
     front = FakeFrontEnd(groups)
-    front.feature_level = level
     with serving(front) as server, Client(server) as client:
         try:
             yield client

@@ -49,9 +49,8 @@ def test_changes_of_functions_keep_their_place_in_a_transaction(groups: int) -> 
         assert client.multi("FCALL f 1 {a}", "FUNCTION FLUSH", "FCALL f 0") == [4, OK, missing]
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_function_may_have_keys_of_several_groups(level: int) -> None:
-    with connected(4, level) as client:
+def test_a_function_may_have_keys_of_several_groups() -> None:
+    with connected(4) as client:
         assert client.pipeline([b"FUNCTION", b"LOAD", LIBRARY], "FCALL f 2 a b") == [b"lib", 2]
 
 

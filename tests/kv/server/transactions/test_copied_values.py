@@ -14,9 +14,9 @@ from tests.kv.server.script_effects.kit import Loop
 from tests.kv.server.transactions.kit import Client, connected
 
 
-@pytest.fixture(params=[1, 2], ids=["level1", "level2"])
-def client(request: pytest.FixtureRequest) -> Iterator[Client]:
-    with connected(4, request.param) as client:
+@pytest.fixture
+def client() -> Iterator[Client]:
+    with connected(4) as client:
         yield client
 
 

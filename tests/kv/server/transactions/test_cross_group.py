@@ -22,10 +22,10 @@ from tests.kv.server.transactions.kit import Client, connected, script
 NAMES = [b"key:%d" % number for number in range(12)]
 
 
-@pytest.fixture(params=[(1, 2), (4, 2), (4, 1)], ids=["one", "four", "level1"])
+@pytest.fixture(params=[1, 4], ids=["one", "four"])
 def client(request: pytest.FixtureRequest) -> Iterator[Any]:
     """A client of so many groups, with twelve keys in database 0 and one in database 3."""
-    with connected(*request.param) as raw, redis.Redis(port=raw.server.port) as client:
+    with connected(request.param) as raw, redis.Redis(port=raw.server.port) as client:
         client.mset(dict.fromkeys(NAMES, 1))
         with redis.Redis(port=raw.server.port, db=3) as other:
             other.set("other", 1)
@@ -164,14 +164,14 @@ def data_of(client: Client) -> dict[tuple[int, bytes], object]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.parametrize("execute", [in_script, in_multi])
 def test_random_commands_have_the_same_replies_and_data_on_one_group_and_on_four(
-    execute: Callable[[Client, list[Command]], bytes], level: int
+    execute: Callable[[Client, list[Command]], bytes], seed: int
 ) -> None:
-    with connected(1) as one, connected(4, level) as four:
+    with connected(1) as one, connected(4) as four:
         one.lanes.fixed_ms = four.lanes.fixed_ms = NOW_MS
-        for commands in random_lists(level, 15):
+        for commands in random_lists(seed, 15):
             for client in (one, four):
                 client.pipeline("SELECT 0", "FLUSHALL")
             for begin in range(0, len(commands), 12):

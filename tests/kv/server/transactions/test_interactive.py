@@ -50,20 +50,19 @@ def test_endless_conflicts_lock_whole_groups_and_end_with_an_error() -> None:
         assert client.requests(OPEN)[-1][1][2:] == [b"1", b"1"]
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_changed_watched_key_stops_a_transaction_with_a_script(level: int) -> None:
-    with connected(4, level) as client:
+def test_a_changed_watched_key_stops_a_transaction_with_a_script() -> None:
+    with connected(4) as client:
         client.pipeline("WATCH d", "SET d 1")
         assert client.multi(BOTH) is None
         client.run("WATCH d")
         assert client.multi(BOTH) == [[1, 1]]
 
 
-@pytest.mark.parametrize(("groups", "level"), [(1, 2), (4, 2), (4, 1)])
-def test_transactions_leave_no_reference_cycles(groups: int, level: int) -> None:
+@pytest.mark.parametrize("groups", [1, 4])
+def test_transactions_leave_no_reference_cycles(groups: int) -> None:
     undeclared = script("redis.call('incr', 'a') redis.call('keys', '*') error('x')", "a")
     lines = BOTH, undeclared, "SADD c 1", "SORT c GET * STORE d", f"EVALSHA {'0' * 40} 2 a b"
-    with connected(groups, level) as client:
+    with connected(groups) as client:
         client.pipeline(*lines)
         with uncollected():
             client.lanes.refusals = {CALL: [HELD], DECIDE: [ABORTED, "-CLUSTERDOWN no leader"]}

@@ -107,12 +107,6 @@ def test_a_search_whose_tickets_fail_is_postponed_too(client, waiting, monkeypat
     assert client.pipeline(SUM) == [total(3)]
 
 
-def test_no_search_gives_way_beside_version_0_5(front, client, waiting) -> None:
-    front.feature_level = 5
-    waiting(LONG_MS)
-    assert client.pipeline("MULTI", SUM, SCRIPT, "EXEC")[-1] == [total(3)] * 2
-
-
 def test_a_stopped_script_is_not_run_again_by_another_shard(client, waiting, monkeypatch) -> None:
     homes = iter([None])  # the first attempt finds that another shard would be better
     monkeypatch.setattr(Homes, "choose", lambda *_: next(homes, client.front.groups[-1]))

@@ -7,14 +7,14 @@ from tests.kv.server.transactions.kit import connected, script
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("groups", "level"), [(1, 6), (1, 7), (4, 7)])
-def test_many_evals_evict_no_loaded_script_from_level_7_on(groups: int, level: int) -> None:
-    with connected(groups, level) as client:
+@pytest.mark.parametrize("groups", [1, 4])
+def test_many_evals_evict_no_loaded_script(groups: int) -> None:
+    with connected(groups) as client:
         client.command(b"SCRIPT", b"LOAD", b"return 7")
         for number in range(33):
             source = f"return {number} --".ljust(SCRIPT_BYTES_MAX // 32)
             assert client.command(*script(source, "b a")) == b":%d\r\n" % number
         found = client.command(b"SCRIPT", b"EXISTS", script_name(b"return 7"))
-        assert found == b"*1\r\n:%d\r\n" % (level == 7)
+        assert found == b"*1\r\n:1\r\n"
         for databases in client.front.databases.values():
-            assert (b"return 7" in databases.scripts.sources()) == (level == 7)
+            assert b"return 7" in databases.scripts.sources()
