@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from rafter_core.features import SERVER_ALIAS_LEVEL
 from rafter_kv.data.algorithms.patterns import compile_pattern
 from rafter_kv.data.lua_runtime.calls import TickLimit
 from rafter_kv.data.lua_runtime.program import (
@@ -268,19 +267,6 @@ class Functions:
                 return f"-ERR Library {printable(library.name)} already exists"
         self._join(libraries)
         return OK
-
-
-def check_library_level(source: bytes, level: int, tick: Tick) -> None:
-    """Raise CommandError if a valid library would not load on every node of this feature level."""
-    if level < SERVER_ALIAS_LEVEL and b"server" in source:
-        limit = TickLimit(_LOAD_TICKS_MAX, _LOAD_TIMEOUT, tick)
-        try:
-            load_library(read_library(source)[1], limit.tick, hides_alias=True)
-        except CompileError as error:
-            raise CommandError(
-                f"-ERR a library that uses 'server' needs feature level {SERVER_ALIAS_LEVEL}: use "
-                "'redis', or upgrade and start all nodes"
-            ) from error
 
 
 def is_flush_mode(argument: bytes) -> bool:

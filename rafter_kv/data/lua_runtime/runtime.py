@@ -71,12 +71,10 @@ def run_script(
         _release(interpreter)
 
 
-def load_library(
-    text: bytes, tick: Callable[[], None], hides_alias: bool = False
-) -> tuple[bytes, list[Function]]:
+def load_library(text: bytes, tick: Callable[[], None]) -> tuple[bytes, list[Function]]:
     """Return the bytecode of a library without its shebang, and the functions that it registers.
 
-    With `hides_alias` there is no global `server`. Raises CompileError, or as `run_script`.
+    Raises CompileError, or as `run_script`.
     """
     try:
         bytecode = compile_source(text, b"@user_function", tick)
@@ -84,9 +82,7 @@ def load_library(
         raise CompileError(b"Error compiling function: " + error.text) from error
     interpreter = _take()
     try:
-        return bytecode, interpreter.functions(
-            Program(b"", text, None, bytecode), _Loading(tick), hides_alias
-        )
+        return bytecode, interpreter.functions(Program(b"", text, None, bytecode), _Loading(tick))
     finally:
         _release(interpreter)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from rafter_core.features import CLOCK_OFFSET_LEVEL, ENTRY_RULES_LEVEL
+from rafter_core.features import CLOCK_OFFSET_LEVEL
 from rafter_core.sessions.batch import with_trailer
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import Unit, keys_of
@@ -78,28 +78,22 @@ class EntryRules:
         return node.applied == node.last_index and not keys.touch(writes, unit.watched_keys)
 
     def add_trailer(
-        self, payload: bytes, expiry_ms: int, now_ms: int, paused: list[bytes], resumed: list[bytes]
+        self, payload: bytes, expiry_ms: int, paused: list[bytes], resumed: list[bytes]
     ) -> bytes:
         """Return the payload of an entry that removes expired keys up to `expiry_ms`.
 
         `paused` and `resumed` come from `FeedPauses.of_entry`.
         """
         level = self._machine.feature_level()
-        if level >= ENTRY_RULES_LEVEL:
-            removals = self.expiry_pace.removals(len(payload))
-            trailer: list[object] = [expiry_ms, paused, level, removals]
-            time, bytes_max = self._time, self._machine.value_bytes_max
-            if bytes_max <= STRING_BYTES_DEFAULT:
-                bytes_max = 0
-            if (time.ahead_ms or time.jump_ms) and level >= CLOCK_OFFSET_LEVEL:
-                trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms)
-            elif bytes_max:
-                trailer += (resumed, bytes_max)
-            elif resumed:
-                trailer.append(resumed)
-            payload = with_trailer(payload, trailer, pack_item)
-        elif paused:
-            payload = with_trailer(payload, [expiry_ms, paused])
-        elif expiry_ms < now_ms:
-            payload = with_trailer(payload, [expiry_ms])
-        return payload
+        removals = self.expiry_pace.removals(len(payload))
+        trailer: list[object] = [expiry_ms, paused, level, removals]
+        time, bytes_max = self._time, self._machine.value_bytes_max
+        if bytes_max <= STRING_BYTES_DEFAULT:
+            bytes_max = 0
+        if (time.ahead_ms or time.jump_ms) and level >= CLOCK_OFFSET_LEVEL:
+            trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms)
+        elif bytes_max:
+            trailer += (resumed, bytes_max)
+        elif resumed:
+            trailer.append(resumed)
+        return with_trailer(payload, trailer, pack_item)

@@ -35,10 +35,6 @@ class ScriptHooks:
         """Replace PREPARED with the effects of its workspace, or refuse the request."""
         raise NotImplementedError
 
-    def feature_level(self) -> int:
-        """Return the feature level of the cluster."""
-        raise NotImplementedError
-
     def expiry_ms(self, now_ms: int) -> int:
         """Return up to which time keys may be removed: open transactions still see later ones."""
         raise NotImplementedError

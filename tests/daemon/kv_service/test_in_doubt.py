@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
+from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, TIMING, UNKNOWN
 from rafter_kv.data.state.transactions import CommittedTransaction
 from rafter_kv.results import OK, Result
 from rafter_kv.server.front_end.in_flight.reply_slot import Replies
@@ -65,12 +65,13 @@ class Shard:
         self.steps.append((group, commands, slot))
 
     def answer(self, result: Result = OK) -> list[tuple[int, list[list[bytes]]]]:
-        """Answer the steps in flight, and return each group's commands after TOGETHER."""
+        """Answer the steps in flight, and return each group's commands but TOGETHER and TIMING."""
         steps, self.steps = self.steps, []
         for _, commands, slot in steps:
             slot.replies = [result if result == UNKNOWN else OK, *[result] * (len(commands) - 1)]
             slot.complete()
-        return [(group, commands[1:]) for group, commands, _ in steps]
+        assert all(commands[2][0] == TIMING for _, commands, _ in steps if len(commands) > 2)
+        return [(group, [commands[1], *commands[3:]]) for group, commands, _ in steps]
 
 
 def test_a_prepared_part_follows_the_decision_of_its_coordinator_group() -> None:

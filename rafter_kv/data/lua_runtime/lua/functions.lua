@@ -110,7 +110,6 @@ function_globals.redis = protect(function_redis)
 function_globals.server = function_globals.redis
 local loading_api = protect(loading_redis, missing)
 local while_loading = protect({ redis = loading_api, server = loading_api }, missing)
-local without_alias = protect({ redis = loading_api }, missing)
 local reloading_redis = {}
 for name, value in next, loading_redis do reloading_redis[name] = value end
 reloading_redis.register_function = register_again
@@ -124,9 +123,9 @@ local see = debug.getmetatable(function_environment)
 
 -- Run the code of a library. Return whether it succeeded, its error, and a table with the functions
 -- by name, which also lists the name, the description or false, and the flags of each.
-local function register_all(code, hides_alias)
+local function register_all(code)
     setfenv(code, function_environment)
-    see.__index, registered = hides_alias and without_alias or while_loading, {}
+    see.__index, registered = while_loading, {}
     local ok, message = xpcall(code, handle)
     local result = registered
     see.__index, registered = while_running, nil

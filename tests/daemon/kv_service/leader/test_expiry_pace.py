@@ -70,12 +70,3 @@ def test_a_full_group_removes_its_expired_data_before_it_refuses_writes():
         bench.acknowledge()
         assert bench.taken()[0][2] == [expected]
         assert bench.machine.key_count == 2
-
-
-def test_below_level_4_an_entry_removes_64_keys():
-    bench = Bench().lead()
-    bench.machine.feature_level = lambda: 3
-    bench.write(*[f"SET {at} v PX 10" for at in range(200)])
-    bench.now_seconds += 1
-    bench.write("SET new v")
-    assert bench.machine.key_count == 201 - 64

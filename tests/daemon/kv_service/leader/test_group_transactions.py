@@ -188,7 +188,8 @@ def test_an_attempt_replaces_a_delayed_one_that_waits_for_a_lock_while_another_i
     bench.put("hold", [[TOGETHER], [HOLD, b"1", b"9", b"0", b"0"], [b"DEL", b"k"]], [0, 1, 2], B)
     attempt(bench, 1)
     attempt(bench, 3)
-    assert settle(bench)[0] == ("write", DONE, [1])
+    replaced, executed, *_ = settle(bench)
+    assert (replaced[1], executed) == (ReplyStatus.RECALLED, ("write", DONE, [1]))
     finish(bench, 1, b"1")
     assert settle(bench)[1:] == [("write", ReplyStatus.DUPLICATE, [1])]
 

@@ -49,7 +49,7 @@ def test_a_recall_counts_only_if_it_names_the_last_attempt_of_its_route() -> Non
 def test_a_read_does_not_pass_a_waiting_write_that_is_sent_again() -> None:
     bench = blocked()
     bench.resend("write")
-    assert bench.settle() == {}
+    assert bench.settle() == dict.fromkeys(("write", "read"), ReplyStatus.RECALLED)
     bench.resend("read")
     finish(bench)
     assert bench.settle()["read"] == b"1"

@@ -62,7 +62,7 @@ class Trial:
         self.draw = draw = random.Random(f"{kind} {size} {seed}")
         self.leader = InterleavedBench()
         self.leader.on_yield = self._disturb
-        self.leader.machine.feature_level = lambda: draw.choice((2, 3, 3))
+        self.leader.machine.feature_level = lambda: draw.choice((7, 8, 8))
         self.follower = KeyValueMachine()
         self.restored = KeyValueMachine()
         self.applied = self.database = 0

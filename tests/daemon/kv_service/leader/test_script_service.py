@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from rafter_core import MessageKind
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.script_requests import CROSS_GROUP, FUNCTION_KIND, RUN, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service.leader.script_service import BATCHES_MAX
@@ -238,43 +237,3 @@ def test_read_only_calls_at_one_time_see_the_library_that_was_loaded_between_the
         assert bench.settle() == {"load": b"lib"}
         bench.send("call", call, call, sequence=0)
         assert bench.settle() == {"call": version}
-
-
-def lacking_the_level() -> ScriptBench:
-    bench = ScriptBench()
-    bench.machine.feature_level = lambda: 0
-    return bench
-
-
-def learn_the_level(bench: ScriptBench) -> None:
-    bench.machine.feature_level = lambda: FEATURE_LEVEL
-
-
-@pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
-def test_a_script_waits_until_its_leader_has_learned_the_feature_level(name: bytes) -> None:
-    bench, command = lacking_the_level(), script("return redis.call('JSON.GET', 'document')", name)
-    bench.send("early", command, sequence=0 if name == b"EVAL_RO" else 1)
-    bench.send("of another router", "SET k 1", origin=B)
-    bench.wait(1)
-    assert bench.settle() == {"of another router": OK}
-    learn_the_level(bench)
-    bench.wait(0.1)
-    assert bench.settle() == {"early": None}
-
-
-def test_no_write_overtakes_a_script_that_waits_for_the_feature_level() -> None:
-    bench = lacking_the_level()
-    bench.send("read", script("return redis.call('GET', 'k')", b"EVAL_RO"), sequence=0)
-    bench.send("before the level", "SET k 1", sequence=1)
-    learn_the_level(bench)
-    bench.send("after the level", "INCR k", sequence=2)
-    bench.wait(0.1)
-    assert bench.settle() == {"read": None, "before the level": OK, "after the level": 2}
-
-
-@pytest.mark.parametrize("end", [ScriptBench.depose, lambda bench: bench.wait(5)])
-def test_a_script_that_waits_for_the_feature_level_in_vain_is_given_back(end) -> None:
-    bench = lacking_the_level()
-    bench.send("early", script("return redis.call('INCR', 'k')"), sequence=1)
-    end(bench)
-    assert bench.settle() == {"early": NOT_LEADER}

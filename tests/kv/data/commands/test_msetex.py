@@ -28,7 +28,7 @@ def test_every_key_and_no_value_needs_write_permission() -> None:
 
 @pytest.mark.parametrize("line", LEVEL_3)
 def test_older_nodes_get_neither_a_new_command_nor_an_acl_rule_for_it(line: str) -> None:
-    with connected(level=2) as client:
+    with connected() as client:
         client.front.older_nodes = [2]
         name = line.split(maxsplit=1)[0]
         for refused in (line, f"ACL SETUSER u -{name}", f"ACL SETUSER u (+{name} ~*)"):

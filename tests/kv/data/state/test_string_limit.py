@@ -43,14 +43,13 @@ def test_a_write_that_was_too_long_for_a_script_is_not_replayed_under_a_higher_l
     assert state.run([b"EXISTS", b"k"]) == 0
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_clients_can_send_longer_values_only_from_level_4(level: int) -> None:
-    with connected(1, level) as client:
+def test_clients_can_send_values_as_long_as_the_setting_allows() -> None:
+    with connected(1) as client:
         client.front.limits = client.front.limits._replace(value_bytes_max=64 << 20)
         with type(client)(client.server) as later:
             reply = later.run([b"SET", b"k", b"x" * (17 << 20)])
-        assert is_error(reply) == ("needs feature level 4" in reply) == (level == 3)
-        assert client.run("STRLEN k") == (0 if level == 3 else 17 << 20)
+        assert not is_error(reply)
+        assert client.run("STRLEN k") == 17 << 20
 
 
 def test_a_script_adds_no_stream_entry_that_a_restore_could_not_send() -> None:

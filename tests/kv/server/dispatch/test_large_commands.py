@@ -46,7 +46,7 @@ def test_the_parts_of_one_group_are_executed_together() -> None:
     with serving(front_end) as server, RawClient(server.port) as client:
         client.command(b"DEL", *KEYS)
         traffic = front_end.lanes.traffic
-        parts = [(group, sent[2:]) for group, sent, _ in traffic if sent[-1][0] == b"DEL"]
+        parts = [(group, sent[3:]) for group, sent, _ in traffic if sent[-1][0] == b"DEL"]
         assert len(parts) == GROUPS
         for group, commands in parts:
             keys = [key for command in commands for key in command[1:]]

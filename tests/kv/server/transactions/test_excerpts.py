@@ -115,7 +115,7 @@ WHOLE = [
 
 @pytest.fixture(scope="module")
 def clients() -> Iterator[list[Client]]:
-    with connected(1, 6) as one, connected(4, 6) as four:
+    with connected(1) as one, connected(4) as four:
         for client in (one, four):
             client.pipeline(*[line.replace("#", f"{key}.kept") for key, line in VALUES.items()])
         yield [one, four]

@@ -44,7 +44,7 @@ def test_a_copy_is_not_used_after_another_command_has_changed_its_key(change: st
 
 @pytest.mark.slow
 def test_random_scripts_have_the_same_results_with_and_without_copies() -> None:
-    with connected(4, 2) as without, connected(4, 3) as copying:
+    with connected(1) as without, connected(4) as copying:
         for commands in random_lists(1, 60):
             kept = [each for each in commands if _is_repeatable(each)]
             words = [word for each in kept for word in (b"%d" % len(each), *each)]
