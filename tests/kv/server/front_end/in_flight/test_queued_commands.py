@@ -7,13 +7,6 @@ from rafter_kv.server.front_end.in_flight.transaction import (
 )
 
 
-def test_the_number_of_queued_commands_is_limited() -> None:
-    queued = QueuedCommands(1 << 40)
-    assert {queued.add([b"PING"]) for _ in range(COMMANDS_ASSURED)} == {None}
-    assert queued.add([b"PING"]) == "-ERR transaction exceeds the limit of 65536 commands"
-    assert len(queued.commands) == COMMANDS_ASSURED
-
-
 @pytest.mark.parametrize("fitting", [0, 600_000])
 def test_more_commands_are_queued_while_the_node_has_memory_for_them(fitting: int) -> None:
     queued, command = QueuedCommands(1 << 40, lambda: fitting * EXECUTION_BYTES), [b"PING"]
@@ -24,7 +17,7 @@ def test_more_commands_are_queued_while_the_node_has_memory_for_them(fitting: in
 
 
 def test_queued_bytes_are_limited_and_released_after_a_refusal() -> None:
-    queued = QueuedCommands(300)
+    queued = QueuedCommands(300, lambda: 0)
     assert queued.add([b"GET", bytes(100)]) is None
     assert queued.add([b"GET", bytes(100)]) == "-ERR transaction exceeds the limit of 300 bytes"
     assert queued.commands == [[b"GET", bytes(100)]]
