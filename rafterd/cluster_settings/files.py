@@ -13,11 +13,21 @@ from rafter_kv.server.commands.user_rules import described, edited_line, with_pa
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, digest_of
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
-from rafterd.config.secret_file import read_users
+from rafterd.config.secret_file import (
+    FILE_BYTES_MAX,
+    SecretFileError,
+    UsersError,
+    read_users,
+    write_secret_file,
+)
 from rafterd.multiraft.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
+NO_FILE: Final = (
+    "This Redis instance is not configured to use an ACL file. client.acl_file of the "
+    "configuration names one"
+)
 _OPEN_DEFAULT: Final = b"user default on nopass ~* &* +@all"
 
 Lines = dict[bytes, bytes]
@@ -30,6 +40,8 @@ class NodeFiles(msgspec.Struct, frozen=True):
     password: bytes = b""
     acl: Lines | None = None
     values: dict[str, str] = {}
+    first: Lines = {}
+    """The users that the ACL file had when the node started. Later changes count as edits."""
     loads: int = 0
     """Counts ACL LOAD on this node; see `Document.loads`."""
     reset: bytes = b""
@@ -65,11 +77,26 @@ def read_acl(config: Config) -> Lines | None:
     return {name: described(user) for name, user in read_users(config).items()}
 
 
+def write_acl(config: Config, lines: Lines) -> None:
+    """Replace the ACL file. Raises UsersError."""
+    path = config.client.acl_file
+    if not path:
+        raise UsersError(NO_FILE)
+    content = b"".join(line + b"\n" for line in lines.values())
+    if len(content) > FILE_BYTES_MAX:
+        raise UsersError("The list of users would be longer than its file may be")
+    try:
+        write_secret_file(path, f"client.acl_file {path}", content)
+    except SecretFileError as error:
+        raise UsersError(str(error)) from error
+
+
 def read_files(config: Config) -> NodeFiles:
     """Read the ACL file. `config` has its password and `maxmemory` resolved. Raises UsersError."""
     password = config.client.requirepass.encode("utf-8", "surrogateescape")
     values = {name: text for name, text in parameter_values(config).items() if name in PARSERS}
-    return NodeFiles(password and digest_of(password), read_acl(config), values)
+    acl = read_acl(config)
+    return NodeFiles(password and digest_of(password), acl, values, acl or {})
 
 
 def shared_files(shared: SharedState) -> NodeFiles:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rafter_kv.results import CommandError, Result
-from rafter_kv.server.front_end.acl.user_list import EditUnfinished, Finish
+from rafter_kv.server.front_end.acl.cluster_settings import EditUnfinished, Finish
 from rafterd.cluster_map.requests import TOO_MANY, UNKNOWN_OUTCOME
 from rafterd.cluster_map.settings_changes import (
     DOCUMENT_BYTES_MAX,

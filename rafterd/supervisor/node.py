@@ -253,7 +253,9 @@ def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedS
     config = with_stored_groups(reload().config)
     client = replace(config.client, acl_file=running.client.acl_file)
     files = read_files(_complete(replace(config, client=client)))
-    change_files(shared, lambda old: replace(files, loads=old.loads, reset=old.reset))
+    change_files(
+        shared, lambda old: replace(files, first=old.first, loads=old.loads, reset=old.reset)
+    )
     for key, setting in SETTINGS.items():
         if setting.change is not Change.RELOAD and setting.value(config) != setting.value(running):
             logger.warning(LogEvent("change waits for restart", key=key))

@@ -133,7 +133,7 @@ class SimNode:
             self.world.after(START_RETRY_SECONDS, self.start)
             return
         self._shared = SharedState(self.shard_count, self.plan.groups, self._config.nodes)
-        self._shared.user_text, self._shared.file_text = _LocalText(), _LocalText()
+        self._shared.file_text = _LocalText()
         if self.plan.moves_connections:
             self._mailboxes = SimMailboxes(self.world, self.shard_count)
         for shard in range(self.shard_count):

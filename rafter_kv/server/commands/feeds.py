@@ -28,7 +28,7 @@ from rafter_kv.server.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
-    from rafter_kv.server.front_end.acl.user_list import Finish
+    from rafter_kv.server.front_end.acl.cluster_settings import Finish
     from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd, Groups
 
 PATTERN_BYTES_MAX: Final = 1024

@@ -10,7 +10,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.machine.stopwatch import timed
 from rafter_kv.results import LongCommand, Result
-from rafter_kv.server.front_end.acl.user_list import ClusterSettings, Finish
+from rafter_kv.server.front_end.acl.cluster_settings import ClusterSettings, Finish
 from rafter_kv.server.front_end.connection_state import Stage
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.server.front_end.wait_reasons import WaitReason
@@ -78,10 +78,11 @@ def ask_shards(
     return ask(query, join, slot, connection.current_position)
 
 
-def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
-    """Return the cluster's settings, or None if changes apply only to this node."""
-    settings = connection.front_end.clients.user_list.cluster
-    return settings if settings is not None and settings.is_replicated else None
+def settings_of(connection: ClientConnection) -> ClusterSettings:
+    """Return the users and settings of the connection's cluster."""
+    settings = connection.front_end.clients.cluster_settings
+    assert settings is not None, "a shard sets them before it accepts clients"
+    return settings
 
 
 def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:

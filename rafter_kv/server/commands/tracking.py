@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from rafter_core.slices import Incremental
     from rafter_kv.results import Result
-    from rafter_kv.server.front_end.acl.user_list import Finish
+    from rafter_kv.server.front_end.acl.cluster_settings import Finish
     from rafter_kv.server.front_end.front_end import ClientConnection
 
 _OTHER_MODE: Final = (

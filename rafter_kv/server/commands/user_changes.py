@@ -1,7 +1,4 @@
-"""ACL SETUSER, DELUSER, LOAD and SAVE: they change the users of the cluster.
-
-Below feature level 2 they change those of one node, on all its shards.
-"""
+"""ACL SETUSER, DELUSER, LOAD and SAVE: they change the users of the cluster."""
 
 from __future__ import annotations
 
@@ -9,34 +6,29 @@ import re
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.slices import finish
 from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.results import OK, CommandError, LongCommand
 from rafter_kv.server.commands.local_command import ADMIN, REGISTRY, quoted, server_commands
-from rafter_kv.server.commands.long_handlers import replicated_settings, reply_later
+from rafter_kv.server.commands.long_handlers import reply_later, settings_of
 from rafter_kv.server.commands.user_rules import (
     RulesError,
     editing_line,
     is_always_accepted,
-    lines_of,
-    parse_users,
 )
+from rafter_kv.server.front_end.acl.cluster_settings import EditUnfinished, EditUsers
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER
-from rafter_kv.server.front_end.acl.user_list import EditUnfinished, EditUsers
 from rafter_kv.server.front_end.level_errors import level_advice
-from rafter_kv.server.front_end.monitoring.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from rafter_core.slices import Incremental, Work
     from rafter_kv.results import Result
-    from rafter_kv.server.commands.command import Commands
-    from rafter_kv.server.front_end.front_end import ClientConnection, ClientRegistry, FrontEnd
+    from rafter_kv.server.front_end.front_end import ClientConnection, FrontEnd
 
 _COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+]([\w.|-]+)")
 _KEEPS_DEFAULT: Final = "-ERR The 'default' user cannot be removed"
@@ -50,22 +42,18 @@ local: Final = server_commands(group="server")
 def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL SETUSER name [rule …]: change a user, or create one without other permissions."""
     name, rules = command[2], command[3:]
-    if name == DEFAULT_USER and replicated_settings(connection) is None:
-        return "-ERR The 'default' user may do everything, with the password of the server"
     if not name or name.split() != [name] or b"\0" in name:
         return "-ERR Usernames can't contain spaces or null characters"
-    may_wait = replicated_settings(connection) is not None
-    return _change(connection, _UserEdit(connection.front_end, name, rules, may_wait).edit)
+    return _change(connection, _UserEdit(connection.front_end, name, rules).edit)
 
 
 @dataclass(eq=False, repr=False)  # the rules may hold passwords
 class _UserEdit:
-    """Applies rules to one user. If it `_may_wait`, long work continues in the background."""
+    """Applies rules to one user. Long work continues in the background."""
 
     _front_end: FrontEnd
     _name: bytes
     _rules: list[bytes]
-    _may_wait: bool
     _before: bytes | None = None
     _after: Result = None
     """The line that `_before` becomes, or an error; None while that is unknown."""
@@ -74,8 +62,7 @@ class _UserEdit:
         """See `EditUsers`. Raises EditUnfinished."""
         line = users.get(self._name, b"")
         if self._before is None or (self._after is not None and line != self._before):
-            work = self._editing(line)
-            self._before, self._after = line, run_inline(work) if self._may_wait else finish(work)
+            self._before, self._after = line, run_inline(self._editing(line))
             if isinstance(self._after, LongCommand):
                 self._front_end.slices.begin_soon(self._finishing(self._after))
                 self._after = None
@@ -100,10 +87,9 @@ class _UserEdit:
 
     def _check_level(self, rule: bytes) -> None:
         """Older nodes would disable a user whose rules name a command that they do not know."""
-        level = max(self._front_end.feature_level, SETTINGS_LEVEL)
         for named in {*_COMMAND_RULE.findall(rule)}:
             needed = _level_of(named)
-            if needed > level and self._front_end.nodes_below(needed):
+            if needed > self._front_end.feature_level and self._front_end.nodes_below(needed):
                 reason = f"it needs feature level {needed}: {level_advice(self._front_end)}"
                 raise RulesError(reason, rule, reason)
 
@@ -138,7 +124,7 @@ def _delete_users(connection: ClientConnection, command: list[bytes]) -> Result:
             raise CommandError(_KEEPS_DEFAULT)
         return deleted, sum(map(deleted.__contains__, users))
 
-    if len(command) > _INLINE_NAMES_MAX and replicated_settings(connection) is not None:
+    if len(command) > _INLINE_NAMES_MAX:
         connection.front_end.slices.begin_soon(collect())
     else:
         finish(collect())
@@ -150,54 +136,16 @@ def _refusal(error: RulesError) -> str:
 
 
 def _change(connection: ClientConnection, edit: EditUsers) -> Result:
-    if cluster := replicated_settings(connection):
-        return reply_later(connection, partial(cluster.change, edit, {}))
-    reply: Result = None
-
-    def change(text: bytes) -> bytes:
-        nonlocal reply
-        users = lines_of(text)
-        changed, reply = edit(users)
-        return b"".join(line + b"\n" for line in (users | changed).values() if line)
-
-    try:
-        connection.front_end.clients.user_list.change(change)
-    except CommandError as error:
-        return error.line
-    except RulesError as error:
-        return _refusal(error)
-    return _use(connection, reply, keeps_changed=True)
-
-
-def use_list(clients: ClientRegistry, commands: Commands, *, keeps_changed: bool) -> None:
-    """Apply the current user list to a shard's clients: the handler of USE_USERS."""
-    clients.use_users(parse_users(clients.user_list.read(), commands), keeps_changed)
+    return reply_later(connection, partial(settings_of(connection).change, edit, {}))
 
 
 @local(b"ACL|LOAD", 2, ADMIN, "6.0.0", "Replaces all users with those in this node's ACL file.")
 def load_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL LOAD: read the file again, and close the connections of users that it changes."""
-    if cluster := replicated_settings(connection):
-        return reply_later(connection, cluster.load)
-    error = connection.front_end.clients.watch.answer([LOAD_USERS])
-    return _use(connection, OK, keeps_changed=False) if error is None else f"-ERR {error}"
+    return reply_later(connection, settings_of(connection).load)
 
 
 @local(b"ACL|SAVE", 2, ADMIN, "6.0.0", "Writes the users to this node's ACL file.")
 def save_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL SAVE: write the users into their file."""
-    if cluster := replicated_settings(connection):
-        return reply_later(connection, cluster.save)
-
-    def join(answers: list[Any]) -> Result:
-        return OK if answers[0] is None else f"-ERR {answers[0]}"
-
-    slot, position = connection.own_slot(), connection.current_position
-    return connection.front_end.clients.watch.ask_own([SAVE_USERS], join, slot, position)
-
-
-def _use(connection: ClientConnection, result: Result, *, keeps_changed: bool) -> Result:
-    """Apply the current user list on all shards of the node, and then reply."""
-    slot, position = connection.own_slot(), connection.current_position
-    watch = connection.front_end.clients.watch
-    return watch.ask([USE_USERS, keeps_changed], lambda _answers: result, slot, position)
+    return reply_later(connection, settings_of(connection).save)

@@ -358,16 +358,6 @@ def _shown(word: bytes) -> str:
     return "(not shown)" if word[:1] in _PASSWORD_SIGNS else ascii(word.decode("latin-1"))
 
 
-def list_text(users: Mapping[bytes, User]) -> bytes:
-    """Return a list that `parse_users` reads."""
-    return b"".join(described(user) + b"\n" for user in users.values())
-
-
-def lines_of(text: bytes) -> dict[bytes, bytes]:
-    """Split the output of `list_text` into lines, by user name."""
-    return {line.split()[1]: line for line in text.splitlines()}
-
-
 def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands) -> bytes:
     """Apply rules to a user's ACL line, which is empty for a new user. Raises RulesError."""
     return finish(editing_line(name, line, rules, commands))

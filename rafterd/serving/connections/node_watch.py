@@ -1,7 +1,7 @@
 """Makes SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE cover all shards of a node.
 
-Each shard records its own clients, and the shard that gets a command queries the others. Settings
-and the numbers of monitors are in shared memory, where a restarted shard finds them.
+Each shard records its own clients, and the shard that gets a command queries the others. The
+numbers of monitors are in shared memory, where a restarted shard finds them.
 """
 
 from collections.abc import Callable
@@ -52,11 +52,9 @@ class NodeWatch(CommandWatch):
         schedule: Callable[[], None],
     ) -> None:
         """Begin with the configured settings. `schedule` asks for a round, which sends."""
-        self._configured = settings
         self._node = node
         self._shard = shard
         self._shared = shared
-        self._words = shared.settings_words()
         self._links = links
         self._schedule = schedule
         self._listening: list[int] = []  # other shards that have monitors
@@ -83,17 +81,7 @@ class NodeWatch(CommandWatch):
         self._shared.set_counter(self._shard, Counter.MONITORS, len(self.monitors))
         super().use(settings)
 
-    def configure(self, settings: WatchSettings, forced: list[bool]) -> None:
-        """Replace the configured settings. Those that are `forced` also replace local changes."""
-        self._configured = settings
-        for at, is_forced in enumerate(forced):
-            if is_forced:
-                self._words[at] = 0
-        self.poll()
-
     def changed(self, slot: ReplySlot, position: int) -> Result:
-        for at, (value, configured) in enumerate(zip(self.settings, self._configured, strict=True)):
-            self._words[at] = 0 if value == configured else value + 2
         self.use(self.settings)
         return self.ask([_LOOK], lambda _answers: OK, slot, position)
 
@@ -136,15 +124,8 @@ class NodeWatch(CommandWatch):
     # Of the other shards ----------------------------------------------------------------------
 
     def poll(self) -> None:
-        """Apply the node's current settings and monitors. Called several times a second."""
+        """Apply the node's current monitors. Called several times a second."""
         self._redirects.poll()
-        words = self._words[: len(self._configured)].tolist()
-        settings = WatchSettings(
-            *(
-                word - 2 if word else configured
-                for word, configured in zip(words, self._configured, strict=True)
-            )
-        )
         shared, listening = self._shared, []
         if shared.total(Counter.MONITORS) > len(self.monitors):
             listening = [
@@ -152,9 +133,9 @@ class NodeWatch(CommandWatch):
                 for shard in range(shared.shards)
                 if shard != self._shard and shared.get(shard, Counter.MONITORS)
             ]
-        if (settings, listening) != (self.settings, self._listening):
+        if listening != self._listening:
             self._listening = listening
-            self.use(settings)
+            self.use(self.settings)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         if node == self._node and not is_up:

@@ -21,7 +21,7 @@ def test_a_restarted_shard_has_its_users_and_settings_before_any_election(tmp_pa
     async def scenario() -> None:
         async with RunningServices(make_config(tmp_path, client__requirepass="x")) as running:
             await running.lead()
-            cluster = running.services.front.node_users.cluster
+            cluster = running.services.front.clients.cluster_settings
             assert cluster is not None
             replies: list[Result] = []
             later = {b"bob": b"user bob on nopass +@all -command-of-a-later-version"}

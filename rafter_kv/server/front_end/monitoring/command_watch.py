@@ -49,13 +49,6 @@ UNPAUSE: Final = "unpause"
 REFUSALS: Final = "refusals"
 """the entries of ACL LOG: see `Refusal`"""
 FORGET_REFUSALS: Final = "forget-refusals"
-USE_USERS: Final = "use-users"
-"""whether clients of changed users stay connected: applies the current user list"""
-# These are for one shard, which does it for all.
-LOAD_USERS: Final = "load-users"
-"""why the file of users cannot be read again, or None"""
-SAVE_USERS: Final = "save-users"
-"""why the file of users cannot be written, or None"""
 
 
 class Later:
@@ -165,13 +158,8 @@ class CommandWatch:
             del self.monitors[connection]
             self.use(self.settings)
 
-    def change(self, settings: WatchSettings, slot: ReplySlot, position: int) -> Result:
-        """Apply new settings, and reply +OK once all shards of the node have."""
-        self.settings = settings
-        return self.changed(slot, position)
-
     def changed(self, _slot: ReplySlot, _position: int) -> Result:
-        """Apply the current settings and monitors; reply +OK once all shards of the node have."""
+        """Apply the current monitors; reply +OK once all shards of the node have."""
         self.use(self.settings)
         return OK
 

@@ -8,7 +8,6 @@ from typing import Any
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
-from rafter_kv.server.front_end.monitoring.client_statistics import NEVER
 from rafter_kv.server.front_end.monitoring.command_watch import (
     ALWAYS,
     SLOW_COMMANDS_COUNT,
@@ -67,19 +66,6 @@ class Node:
 
 def slot_of_one() -> ReplySlot:
     return ReplySlot(RespConnection(FakeFrontEnd()), 1, 0)
-
-
-def test_settings_hold_on_all_shards_when_they_are_confirmed_and_after_a_restart() -> None:
-    node = Node()
-    slot = slot_of_one()
-    node.watches[1].change(WatchSettings(-1, 5, 0), slot, 0)
-    assert slot.waiting == 1
-    node.carry()
-    assert slot.replies == ["+OK"]
-    assert [watch.settings for watch in node.watches] == [WatchSettings(-1, 5, 0)] * 2
-    assert node.thresholds == [NEVER, NEVER]
-    node.shared.clear_shard(0)
-    assert node.start(0).settings == WatchSettings(-1, 5, 0)
 
 
 def test_a_monitor_sees_the_commands_of_all_shards_until_it_goes() -> None:

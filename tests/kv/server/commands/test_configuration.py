@@ -32,8 +32,8 @@ def test_config_get_shows_limits_and_what_the_front_end_adds(
 
 
 def test_config_set_and_rewrite_are_refused_with_the_reason(client: RawClient) -> None:
-    assert client.command(b"CONFIG", b"SET", b"maxmemory", b"1") == (
-        b"-ERR CONFIG SET failed (possibly related to argument 'maxmemory') - "
+    assert client.command(b"CONFIG", b"SET", b"databases", b"1") == (
+        b"-ERR CONFIG SET failed (possibly related to argument 'databases') - "
         b"settings are changed in the configuration file of rafterd\r\n"
     )
     assert client.command(b"CONFIG", b"REWRITE").startswith(b"-ERR ")

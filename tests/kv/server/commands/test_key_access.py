@@ -3,7 +3,7 @@ import pytest
 from rafter_core.slices import STEPS_PER_SLICE, finish
 from rafter_kv.server.commands.permissions import checking, why_forbidden
 from rafter_kv.server.commands.table import COMMANDS
-from rafter_kv.server.commands.user_rules import RulesError, list_text, parse_user, parse_users
+from rafter_kv.server.commands.user_rules import RulesError, described, parse_user, parse_users
 
 SAVED_BY_REDIS = (
     b"user app on sanitize-payload "
@@ -20,7 +20,7 @@ REFUSED = "GET w:,SET r: 1,SET w: 1 get,COPY w: a:,RENAME r: a:,LPOP w:,DEL o:,T
 def test_a_file_of_redis_keeps_its_meaning_when_replicated_or_sent_with_a_script(text: str) -> None:
     users = parse_users(SAVED_BY_REDIS, COMMANDS)
     name, *rules = users[b"app"].packed_rules.split(b" ")
-    copies = parse_users(list_text(users), COMMANDS)[name], parse_user(name, rules, COMMANDS)
+    copies = parse_users(described(users[name]), COMMANDS)[name], parse_user(name, rules, COMMANDS)
     command = text.encode().split()
     for user in (users[name], *copies):
         is_allowed = why_forbidden(user, COMMANDS[command[0]], command) is None

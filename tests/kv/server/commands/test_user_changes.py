@@ -1,4 +1,3 @@
-import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -6,10 +5,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.results import CommandError
 from rafter_kv.server.commands.user_changes import _UserEdit
-from rafter_kv.server.front_end.acl.user_list import EditUnfinished, EditUsers, Finish
-from rafter_kv.server.front_end.monitoring.command_watch import SAVE_USERS
 from tests.kv.fake_front_end import FakeServer, serving
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import running_redis_cluster
@@ -54,11 +50,6 @@ def test_users_are_changed_with_the_replies_of_redis(server: FakeServer, tmp_pat
             assert each.command(b"AUTH", b"ann", b"a b") == b"+OK\r\n"
 
 
-def test_the_default_user_stays_as_it_is(server: FakeServer) -> None:
-    with RawClient(server.port) as client:
-        assert client.command(b"ACL", b"SETUSER", b"default", b"off").startswith(b"-ERR The 'defau")
-
-
 def test_a_client_continues_with_its_users_new_permissions(server: FakeServer) -> None:
     with (
         RawClient(server.port) as admin,
@@ -77,14 +68,6 @@ def test_a_client_continues_with_its_users_new_permissions(server: FakeServer) -
         assert bob.rest() == b""
 
 
-def test_a_failed_save_is_reported(server: FakeServer) -> None:
-    answers: list[str | None] = [None, "the disk is full"]
-    server.front_end.clients.watch.answers[SAVE_USERS] = lambda _: answers.pop(0)
-    with RawClient(server.port) as client:
-        assert client.command(b"ACL", b"SAVE") == b"+OK\r\n"
-        assert client.command(b"ACL", b"SAVE") == b"-ERR the disk is full\r\n"
-
-
 @pytest.mark.parametrize(
     ("last", "reply"),
     [(b"bob", b":1\r\n"), (b"default", b"-ERR The 'default' user cannot be removed\r\n")],
@@ -92,24 +75,13 @@ def test_a_failed_save_is_reported(server: FakeServer) -> None:
 def test_many_names_are_collected_after_the_deletion_has_taken_its_place(
     server: FakeServer, last: bytes, reply: bytes
 ) -> None:
-    attempts: list[None] = []
-
-    def change(edit: EditUsers, values: object, finish: Finish) -> None:
-        attempts.append(None)
-        try:
-            finish(edit({b"bob": b"user bob"})[1])
-        except EditUnfinished:
-            asyncio.get_running_loop().call_soon(change, edit, values, finish)
-        except CommandError as error:
-            finish(error.line)
-
-    settings: Any = SimpleNamespace(is_replicated=True, change=change)
-    server.front_end.clients.user_list.cluster = settings
     with RawClient(server.port) as client:
+        client.command(b"ACL", b"SETUSER", b"bob")
         assert client.command(b"ACL", b"DELUSER", *[b"%d" % n for n in range(3000)], last) == reply
-    assert len(attempts) > 1
+    settings: Any = server.front_end.clients.cluster_settings
+    assert settings.attempts > 2
 
 
 def test_a_pending_edit_does_not_show_its_passwords_in_error_reports() -> None:
     front_end: Any = SimpleNamespace()
-    assert "hunter2" not in repr(_UserEdit(front_end, b"ann", [b">hunter2"], True).edit)
+    assert "hunter2" not in repr(_UserEdit(front_end, b"ann", [b">hunter2"]).edit)

@@ -11,7 +11,6 @@ from rafter_kv.server.commands.user_rules import (
     RulesError,
     described,
     edited_line,
-    list_text,
     parse_user,
     parse_users,
 )
@@ -180,4 +179,4 @@ def test_a_file_that_a_current_server_has_saved_loads(tmp_path: Path, server: st
     assert described(users[b"app"]) == described(parse_user(b"app", app, COMMANDS))
     assert described(users[b"default"]) == b"user default on nopass ~* &* +@all"
     assert users[b"all"].commands == frozenset()
-    assert b"alldbs" not in list_text(users)
+    assert b"alldbs" not in b" ".join(map(described, users.values()))

@@ -1,12 +1,12 @@
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from rafter_kv.password import Password
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.commands.user_rules import parse_users
-from rafter_kv.server.front_end.monitoring.command_watch import LOAD_USERS
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.support.raw_client import RawClient
 from tests.support.redis_server import running_redis_cluster
@@ -85,21 +85,13 @@ def test_clients_know_their_user(server_with_users: FakeServer) -> None:
 def test_a_list_that_is_read_again_closes_the_clients_of_changed_users(
     server_with_users: FakeServer,
 ) -> None:
-    clients = server_with_users.front_end.clients
-    texts = [b"user bob on nopass ~a* +get +acl", b"user bob on nopass ~b* +get +acl"]
-
-    def load_next() -> str | None:
-        if not texts:
-            return "it is not there"
-        clients.user_list.change(lambda _: texts.pop(0))
-        return None
-
-    clients.watch.answers[LOAD_USERS] = lambda _: load_next()
     with RawClient(server_with_users.port) as bob, RawClient(server_with_users.port) as admin:
         bob.command(b"AUTH", b"bob", b"")
         admin.command(b"AUTH", b"secret")
+        settings: Any = server_with_users.front_end.clients.cluster_settings
+        settings.file = b"user bob on nopass ~a* +get +acl"
         assert admin.command(b"ACL", b"LOAD") == b"+OK\r\n"
         assert bob.command(b"GET", b"a") == b"$-1\r\n"
+        settings.file = b"user bob on nopass ~b* +get +acl"
         assert admin.command(b"ACL", b"LOAD") == b"+OK\r\n"
         assert bob.rest() == b""
-        assert admin.command(b"ACL", b"LOAD") == b"-ERR it is not there\r\n"

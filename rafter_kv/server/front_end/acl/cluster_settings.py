@@ -1,4 +1,4 @@
-"""The list of users as text, which ACL SETUSER and DELUSER change."""
+"""How ACL commands and CONFIG SET change the users and settings of the cluster."""
 
 from __future__ import annotations
 
@@ -21,10 +21,6 @@ class EditUnfinished(Exception):
 class ClusterSettings(Protocol):
     """Replicates changes. Each method calls `finish` once, with the reply, and never at once."""
 
-    @property
-    def is_replicated(self) -> bool:
-        """Whether the cluster has SETTINGS_LEVEL, or is about to."""
-
     def change(self, edit: EditUsers, values: Mapping[str, str | None], finish: Finish) -> None:
         """Change users and settings atomically. None restores the configured value."""
 
@@ -33,21 +29,3 @@ class ClusterSettings(Protocol):
 
     def save(self, finish: Finish) -> None:
         """Write the users to this node's ACL file."""
-
-
-class UserList:
-    """A node's users in Redis's `aclfile` format, used until `cluster` has any.
-
-    A subclass in `rafterd` shares the text between the shards of a node.
-    """
-
-    def __init__(self) -> None:
-        self._text = b""
-        self.cluster: ClusterSettings | None = None
-
-    def read(self) -> bytes:
-        return self._text
-
-    def change(self, edit: Callable[[bytes], bytes]) -> None:
-        """Replace the text with the result of `edit`. If that raises, nothing changes."""
-        self._text = edit(self._text)
