@@ -1,7 +1,7 @@
 """The graceful stop of a shard."""
 
 from rafterd.boot import ShardBoot
-from rafterd.counters import Counter
+from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
@@ -28,6 +28,8 @@ class ShardDrain:
             connection.close_after_replies()
         self._host.leadership.begin_stop()
         self._host.engine.schedule()
+        self._count_busy_clients()
+        self._counters[Counter.STATE] = ShardState.DRAINING
 
     def _close_latecomers(self) -> None:
         """Close the connections that were being accepted, or in a TLS handshake, at `begin`."""
@@ -43,16 +45,22 @@ class ShardDrain:
         """Whether no client of this node waits for a reply, and no leadership can be transferred.
 
         Clients of the node's other shards count too: their commands may need a group of this shard.
+        A shard's count is exact only once it drains; before, it may lack the newest clients.
         """
         if self._has_begun:
             self._close_latecomers()
-        busy = sum(
-            connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
-            for connection in self._front.clients.connections.values()
-        )
-        self._counters[Counter.CLIENTS] = busy  # Idle connections are being closed.
+        self._count_busy_clients()
+        shared = self._shared
         return (
-            not self._shared.total(Counter.CLIENTS)
+            all(shared.get(at, Counter.STATE) != ShardState.SERVING for at in range(shared.shards))
+            and not shared.total(Counter.CLIENTS)
             and self._host.router.is_idle
             and not self._host.leadership.has_successors()
+        )
+
+    def _count_busy_clients(self) -> None:
+        """Publish the number of clients that wait for a reply. Idle ones are being closed."""
+        self._counters[Counter.CLIENTS] = sum(
+            connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
+            for connection in self._front.clients.connections.values()
         )

@@ -239,7 +239,6 @@ class ShardMain:
         if self._is_draining:
             return
         self._is_draining = True
-        self._counters[Counter.STATE] = ShardState.DRAINING
         drain_seconds = self._config.node.drain_seconds * DRAIN_SHARE
         self._drain_deadline_seconds = self._loop.time() + drain_seconds
         self._services.drain.begin()
