@@ -26,6 +26,7 @@ class Announcements:
 
     def __init__(
         self,
+        own: OwnInterest,
         others: OthersInterest,
         peers: Peers,
         call_soon: Callable[[Callable[[], None]], object],
@@ -34,7 +35,7 @@ class Announcements:
         self._others = others
         self._peers = peers
         self._now_seconds = now_seconds
-        self._own = own = OwnInterest()
+        self._own = own
         self._node = NodeInterest(lambda at: own.holds(at) or others.has_slot(peers.place[0], at))
         self._direct = _Audience(
             own,
@@ -63,15 +64,20 @@ class Announcements:
     def confirm(self, reply: Result, slot: Replies, position: int) -> Result:
         """Return the reply if all subscriptions are acknowledged, otherwise PENDING."""
         awaited: int
+        added_total = self._own.added_total
 
         def heard() -> None:
             nonlocal awaited
             awaited -= 1
             if not awaited:
+                self._own.confirm(added_total, self._now_seconds())
                 deliver((slot,), (position,), (reply,))
 
         awaited = self._direct.wait(heard) + self._partners.wait(heard)
-        return PENDING if awaited else reply
+        if awaited:
+            return PENDING
+        self._own.confirm(added_total, self._now_seconds())
+        return reply
 
     def receive(
         self, peer: Peer, version: int, added: list[int], removed: list[int], *, is_whole: bool

@@ -34,6 +34,10 @@ class Gateways:
             return [*dict.fromkeys([*found, *self._stand_ins.values()])]
         return found
 
+    def has_stand_in(self, node: int) -> bool:
+        """Return whether a node gets all messages, whatever it has announced."""
+        return node in self._stand_ins
+
     def link_changed(self, peer: Peer) -> None:
         """Follow `Peers.link_changed`."""
         node, peers = peer[0], self._peers

@@ -8,7 +8,9 @@ wants, and drops it.
 from __future__ import annotations
 
 from binascii import crc_hqx
+from collections import deque
 from collections.abc import Callable, Iterable
+from math import inf
 from typing import Final, TypeAlias
 
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
@@ -23,7 +25,8 @@ _SLOT_MASK: Final = SLOT_COUNT - 1
 _NOBODY: Final[frozenset[Peer]] = frozenset()
 
 
-def _slot_of(kind: int, name: bytes) -> int:
+def slot_of(kind: int, name: bytes) -> int:
+    """Return the slot of a channel or a pattern."""
     return ALL_CHANNELS if kind == PATTERN else crc_hqx(name, 0) & _SLOT_MASK
 
 
@@ -38,6 +41,10 @@ class OwnInterest:
         self._announced: set[int] = set()
         self._news: dict[int, None] = {}
         self._idle: set[int] = set()  # announced, and without names at the last `take_idle`
+        self.confirmed_seconds: dict[int, float] = {}
+        """By slot with names: since when a client relies on its messages."""
+        self.added_total = 0
+        self._unconfirmed: deque[int] = deque()  # the slots of the names that were added last
 
     @property
     def has_news(self) -> bool:
@@ -46,19 +53,28 @@ class OwnInterest:
 
     def add(self, kind: int, name: bytes) -> int:
         """Count a name that has its first subscriber, and return its slot."""
-        slot = _slot_of(kind, name)
+        slot = slot_of(kind, name)
         self._names[slot] = self._names.get(slot, 0) + 1
         self._idle.discard(slot)
+        self.added_total += 1
+        self._unconfirmed.append(slot)
         if slot not in self._announced:
             self._news[slot] = None
         return slot
 
     def remove(self, kind: int, name: bytes) -> None:
         """Forget a name that has lost its last subscriber."""
-        slot = _slot_of(kind, name)
+        slot = slot_of(kind, name)
         self._names[slot] -= 1
         if not self._names[slot]:
             del self._names[slot]
+            self.confirmed_seconds.pop(slot, None)
+
+    def confirm(self, added_total: int, now_seconds: float) -> None:
+        """Record the confirmation of the names that were added up to a value of `added_total`."""
+        while len(self._unconfirmed) > self.added_total - added_total:
+            if (slot := self._unconfirmed.popleft()) in self._names:
+                self.confirmed_seconds.setdefault(slot, now_seconds)
 
     def holds(self, slot: int) -> bool:
         """Return whether a slot is announced, or about to be."""
@@ -122,11 +138,18 @@ class NodeInterest:
 
 
 class OthersInterest:
-    """The slots that the other shards have announced."""
+    """The slots that the other shards have announced, and when this shard has relied on that."""
 
     def __init__(self) -> None:
         self._peers: dict[int, set[Peer]] = {}  # slot -> shards
         self._slots: dict[Peer, set[int]] = {}
+        self.restarted: set[Peer] = set()
+        """The shards whose slots are those of a process that has ended."""
+        self._used: set[int] = set()  # the slots of the messages since the last `note_time`
+        self._used_seconds: dict[int, float] = {}
+        # Without any interest, messages are not worth the calculation of their slots.
+        self._is_used_blindly = False
+        self._blindly_seconds = self._last_seconds = -inf
 
     def change(
         self, peer: Peer, added: Iterable[int], removed: Iterable[int], *, is_whole: bool
@@ -134,6 +157,7 @@ class OthersInterest:
         """Apply a shard's added and withdrawn slots. `is_whole` replaces the previous set."""
         if is_whole:
             self.forget(peer)
+            self.restarted.discard(peer)
         slots = self._slots.setdefault(peer, set())
         for slot in added:
             slots.add(slot)
@@ -150,11 +174,40 @@ class OthersInterest:
     def listeners(self, kind: int, channel: bytes) -> frozenset[Peer] | set[Peer]:
         """Return the shards that may want a message. The caller does not change the set."""
         if not self._peers:
+            self._is_used_blindly = True
             return _NOBODY
-        peers = self._peers.get(_slot_of(kind, channel), _NOBODY)
+        slot = slot_of(kind, channel)
+        self._used.add(slot)
+        peers = self._peers.get(slot, _NOBODY)
         if kind != CHANNEL or ALL_CHANNELS not in self._peers:
             return peers
         return peers | self._peers[ALL_CHANNELS]
+
+    def note_time(self, now_seconds: float) -> None:
+        """Give the latest messages a time. Call it several times a second."""
+        if self._is_used_blindly:
+            self._blindly_seconds = self._last_seconds = now_seconds
+            self._is_used_blindly = False
+        if self._used:
+            self._used_seconds.update(dict.fromkeys(self._used, now_seconds))
+            self._last_seconds = now_seconds
+            self._used.clear()
+
+    def skipped(self, peer: Peer, slots: list[int], now_seconds: float) -> dict[int, float]:
+        """Return by slot the time of the last message that a shard did not get. Precedes `change`.
+
+        The shard may have confirmed its subscriptions before that, if this one was silent.
+        """
+        self.note_time(now_seconds)
+        known = () if peer in self.restarted else self._slots.get(peer, ())
+        times = {}
+        for slot in slots:
+            used = (
+                self._last_seconds if slot == ALL_CHANNELS else self._used_seconds.get(slot, -inf)
+            )
+            if slot not in known and (seconds := max(used, self._blindly_seconds)) > -inf:
+                times[slot] = seconds
+        return times
 
     def slots_of(self, peer: Peer) -> set[int] | None:
         """Return the slots of a shard; None if it has made no announcement."""

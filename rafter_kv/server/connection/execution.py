@@ -39,7 +39,7 @@ from rafter_kv.server.connection.tracked_commands import marks_writes, track_tra
 from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.server.front_end.connection_state import ConnectionHold, Stage
 from rafter_kv.server.front_end.front_end import ClientConnection
-from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.server.front_end.wait_reasons import WaitReason
@@ -151,6 +151,19 @@ def _spec_of(command: list[bytes]) -> CommandSpec:
     found = find_subcommand(spec, command) if spec.subcommands else spec
     assert not isinstance(found, str), "it was checked before"
     return found
+
+
+class _Arrival(Replies):
+    """Keeps the reply to EXEC back until a script's message has arrived, as PUBLISH does."""
+
+    __slots__ = ("_execution",)
+
+    def __init__(self, execution: ReplySlot) -> None:
+        super().__init__(execution.connection, 1)
+        self._execution = execution
+
+    def complete(self) -> None:
+        self._execution.count_down()
 
 
 class _Execution(ReplySlot):
@@ -302,7 +315,9 @@ class _Execution(ReplySlot):
                 yield 1
                 continue
             for name, channel, message in messages.pop(position):
-                hub.tell(channel, message, CHANNEL_KINDS[name])
+                arrival = _Arrival(self)
+                if hub.publish(CHANNEL_KINDS[name], channel, message, arrival, 0) is PENDING:
+                    self.waiting += 1
                 yield 1
         self._count_end()
         if self.hold is not None:

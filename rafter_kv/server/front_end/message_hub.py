@@ -92,6 +92,10 @@ class Subscriber(CommandSource):
         """Send encoded bytes that answer no command, in the order of the calls."""
         raise NotImplementedError
 
+    def close_after_replies(self) -> None:
+        """Stop reading requests, answer the pending ones, then close."""
+        raise NotImplementedError
+
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MessageHub:
@@ -159,6 +163,15 @@ class MessageHub:
         own, connection.subscriptions = connection.subscriptions, None
         if own is not None and own.total:
             self.slices.begin(self._forget(connection, own))
+
+    def disconnecting(self, kind: int, name: bytes) -> Work:
+        """Close the connections that have subscribed to a name. They get no further message."""
+        for connection in self.subscriptions.subscribers(kind, name):
+            own = connection.subscriptions
+            if own is not None and name in own.names[kind]:
+                self.forget(connection)
+                connection.close_after_replies()
+            yield 1
 
     def confirm(self, reply: Result, _slot: Replies, _position: int) -> Result:
         """Send `reply` once all reachable shards know the current subscriptions: here, at once."""
@@ -442,6 +455,10 @@ class Subscriptions:
     def names(self, kind: int) -> list[bytes]:
         """Return the names with at least one subscriber."""
         return [*self._clients[kind]]
+
+    def subscribers(self, kind: int, name: bytes) -> list[Subscriber]:
+        """Return the connections that are entered for a name."""
+        return [*self._clients[kind].get(name, ())]
 
     def name_count(self, kind: int) -> int:
         """Return how many names have a subscriber."""

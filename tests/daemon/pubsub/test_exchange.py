@@ -76,6 +76,8 @@ def test_patterns_work_across_nodes_and_shard_channels_are_separate() -> None:
         [Item.NODE_QUERY, 1, 0, [5]],
         [Item.FOLLOW, b"1"],
         [Item.CHANGED, [1], b"", b""],
+        [Item.GAP, 1, 1, b"\x90"],
+        [Item.UNHEARD, 1],
         [99, 1],
     ],
 )
@@ -133,18 +135,6 @@ def test_a_lost_node_is_not_waited_for() -> None:
     assert publisher.publish(b"news", b"x")() == 0
 
 
-def test_a_broken_link_loses_messages_and_then_works_again() -> None:
-    world = World(NODES)
-    client, publisher = Listener(), world.shards[1, 0]
-    world.result(world.shards[2, 0].subscribe(client, b"news"))
-    world.fabric.break_link(((1, 0), (2, 0)))
-    world.result(publisher.publish(b"news", b"lost"))
-    world.run(steps=20)
-    assert world.is_connected()
-    assert world.result(publisher.publish(b"news", b"found")) == 1
-    assert client.pushed == [message(b"news", b"found")]
-
-
 def test_a_full_link_drops_messages_and_counts_them() -> None:
     world = World(NODES)
     client, publisher = Listener(), world.shards[1, 0]
@@ -155,8 +145,9 @@ def test_a_full_link_drops_messages_and_counts_them() -> None:
     publisher.links.refusals = 1
     assert publisher.publish(b"news", b"dropped")() == 0
     assert publisher.hub.dropped_total == 2
-    assert world.result(publisher.publish(b"news", b"heard")) == 1
-    assert client.pushed == [message(b"news", b"heard")]
+    world.run(steps=10)
+    assert client.is_closed
+    assert not client.pushed
 
 
 @pytest.mark.parametrize("frozen", [[(2, 0), (2, 1)], [(2, 1)], [(1, 1)]])

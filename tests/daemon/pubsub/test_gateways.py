@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from rafter_kv.server.front_end.in_flight.reply_slot import PENDING
 from tests.daemon.pubsub.kit import NODES, Listener, World
 
 UNEQUAL = {1: 2, 2: 4, 3: 3}
@@ -52,7 +53,8 @@ def test_a_former_gateway_cannot_deliver_a_message_behind_a_later_one():
     world.result(publisher.publish(b"news", b"2"))
     thaw()
     world.run(steps=20)
-    assert numbers(clients[2, 0]) == [2]
+    assert numbers(clients[2, 0]) in ([], [2])
+    assert clients[2, 0].is_closed
     assert world.shards[2, 0].hub.dropped_total == 1
 
 
@@ -70,29 +72,46 @@ def test_a_restarted_gateway_is_not_used_before_it_knows_the_subscriptions_of_it
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
-def test_messages_keep_their_order_through_restarts_and_broken_links(seed):
+def test_subscribers_hear_all_in_order_or_are_closed_through_restarts_and_broken_links(seed):
     world, draw = World(UNEQUAL, seed), random.Random(seed)
     world.fabric.delay_steps_max = 8
     clients, origin = world.subscribe_all(b"news"), draw.choice([*world.shards])
-    publisher, everybody, answers = world.shards[origin], [*clients.values()], []
+    publisher, answers = world.shards[origin], []
+    everybody = [(client, 0) for client in clients.values()]
+    waiting = []
+
+    def subscribe(place):
+        clients[place] = Listener()
+        waiting.append((clients[place], world.shards[place].subscribe(clients[place], b"news")))
+
     for number in range(300):
         place, fault = draw.choice([*clients]), draw.random()
-        if fault < 0.04 and place != origin:
+        if fault < 0.02 and place != origin:
+            clients[place].is_closed = True
             world.stop(place)
+            world.run(steps=6)  # the shards of a node see an end before the next start
             world.start(place)
-            clients[place] = Listener()
-            everybody.append(clients[place])
-            answers.append(world.shards[place].subscribe(clients[place], b"news"))
-        elif fault < 0.2 and place[0] != origin[0]:
+        elif fault < 0.08 and place[0] != origin[0]:
             world.fabric.break_link(draw.choice([(origin, place), (place, origin)]))
-        answers.append(publisher.publish(b"news", b"%d" % number))
+        for place in [place for place, client in clients.items() if client.is_closed]:
+            subscribe(place)
+        for each in [each for each in waiting if each[1]() is not PENDING]:
+            waiting.remove(each)
+            everybody.append((each[0], number))
+        if number % 3:
+            answers.append(publisher.publish(b"news", b"%d" % number))
+        else:
+            publisher.hub.tell(b"news", b"%d" % number)
         world.run(steps=1)
     for answer in answers:
         world.result(answer)
-    for number in (300, 301):
+    for _ in range(3):
         publisher.hub.housekeep()
         world.run(steps=120)
-        count = world.result(publisher.publish(b"news", b"%d" % number))
-    assert count == len(clients)
-    assert all(numbers(each)[-2:] == [300, 301] for each in clients.values())
-    assert all(numbers(each) == sorted({*numbers(each)}) for each in everybody)
+    for place in [place for place, client in clients.items() if client.is_closed]:
+        subscribe(place)
+        world.result(waiting[-1][1])
+    assert world.result(publisher.publish(b"news", b"300")) == len(clients)
+    for client, first in everybody:
+        assert numbers(client) == sorted({*numbers(client)})
+        assert client.is_closed or {*range(first, 301)} <= {*numbers(client)}

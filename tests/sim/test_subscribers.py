@@ -1,0 +1,101 @@
+"""Subscribers hear the messages of scripts and all keyspace events, or lose their connection."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, bring_back, let_pass, repeat, scripted, send
+
+SCRIPT = "EVAL redis.call('PUBLISH','news',redis.call('INCR',KEYS[1])) 1 count"
+EVENTS = "CONFIG SET notify-keyspace-events KEA"
+SOURCES = {"SUBSCRIBE news": SCRIPT, "PSUBSCRIBE __keyevent@*": "INCR count"}
+
+
+class Subscriber:
+    def __init__(self, cluster, node, line):
+        self._received, self.is_closed = bytearray(), False
+        cluster._make_loop("of a subscriber").create_task(self._listen(cluster, node, line))
+        let_pass(cluster, 0.1)
+        assert b"subscribe" in self._received
+
+    async def _listen(self, cluster, node, line):
+        reader, writer = await asyncio.open_connection(cluster.nodes[node].host, CLIENT_PORT)
+        with contextlib.closing(writer):
+            writer.write(line.encode() + b"\r\n")
+            while data := await reader.read(4096):
+                self._received += data
+        self.is_closed = True
+
+    @property
+    def heard(self):
+        return self._received.count(b"message\r\n")
+
+
+def roles(cluster):
+    [(leader, _)] = cluster._leader(1)
+    return leader, *(node for node in cluster.nodes if node != leader)
+
+
+@pytest.mark.parametrize("line", SOURCES)
+def test_a_leader_dies_with_an_entry_that_the_next_one_commits(line):
+    with scripted() as cluster:
+        leader, near, far = roles(cluster)
+        ask(cluster, near, EVENTS, SOURCES[line])
+        hit, kept = Subscriber(cluster, far, line), Subscriber(cluster, far, "PSUBSCRIBE other*")
+        reply = send(cluster, near, SOURCES[line])
+        cluster.nodes[leader].disk.is_hung = True
+        cluster.network.cut(cluster.nodes[far].host, cluster.nodes[leader].host)
+        let_pass(cluster, 0.05)
+        cluster.nodes[leader].kill()
+        assert reply() in (["None"], ["2"])
+        let_pass(cluster, 1.5)
+        assert ask(cluster, near, "GET count") == ["2"]
+        assert (hit.heard, hit.is_closed, kept.is_closed) == (0, True, False)
+
+
+@pytest.mark.parametrize("line", SOURCES)
+def test_subscribers_stay_through_a_failover_that_loses_nothing(line):
+    with scripted(shards=2) as cluster:
+        leader, near, far = roles(cluster)
+        ask(cluster, near, EVENTS)
+        subscriber = Subscriber(cluster, far, line)
+        ask(cluster, near, SOURCES[line])
+        let_pass(cluster, 0.3)
+        cluster.nodes[leader].kill()
+        ask(cluster, near, SOURCES[line])
+        let_pass(cluster, 2.0)
+        bring_back(cluster.nodes[leader])
+        let_pass(cluster, 3.0)
+        assert (subscriber.heard, subscriber.is_closed) == (2, False)
+
+
+@pytest.mark.parametrize("line", SOURCES)
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_subscribers_stay_through_handovers_under_load(line, nodes):
+    with scripted(nodes=nodes) as cluster:
+        ask(cluster, 1, EVENTS)
+        subscribers = [Subscriber(cluster, node, line) for node in cluster.nodes]
+        for _ in range(3):
+            leader = roles(cluster)[0]
+            shard = cluster.nodes[leader].shards[0]
+            loads = [repeat(cluster, node, 0.1, SOURCES[line]) for node in cluster.nodes]
+            let_pass(cluster, 0.05)
+            shard.loop.enter(shard.services.drain.hand_over_leadership)
+            assert not any(load() for load in loads)
+            assert roles(cluster)[0] != leader
+            let_pass(cluster, 1.3)
+        count = int(ask(cluster, 1, "GET count")[0])
+        assert {(each.heard, each.is_closed) for each in subscribers} == {(count, False)}
+
+
+def test_the_replay_of_old_messages_closes_no_subscriber():
+    with scripted(nodes=1) as cluster:
+        ask(cluster, 1, SCRIPT)
+        cluster.nodes[1].kill()
+        bring_back(cluster.nodes[1])
+        cluster._await_start()
+        subscriber = Subscriber(cluster, 1, "SUBSCRIBE news")
+        let_pass(cluster, 2.0)
+        assert not subscriber.is_closed
