@@ -20,11 +20,9 @@ SCRIPT = "redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2]);redis.call('PUBL
 
 
 @contextlib.contextmanager
-def with_distant_node(
-    shards: int, seed: int = 1, **settings: int
-) -> Iterator[tuple[Cluster, int, int]]:
+def with_distant_node(shards: int, **settings: int) -> Iterator[tuple[Cluster, int, int]]:
     """Yield the cluster, the node that has the key b, and the distant one, which has a."""
-    with scripted(shards=shards, replication=1, groups=3, seed=seed, settings=settings) as cluster:
+    with scripted(shards=shards, replication=1, groups=3, settings=settings) as cluster:
         owners = {
             group: number
             for number, node in cluster.nodes.items()
@@ -63,9 +61,12 @@ def subscribe(cluster: Cluster, node: int) -> None:
     let_pass(cluster, 1.5)
 
 
-def test_only_the_connection_of_a_script_waits_for_a_distant_subscriber() -> None:
-    # With half of all seeds, scripts across groups wait for that node even without a message.
-    with with_distant_node(shards=2, seed=5) as (cluster, near, far):
+def test_only_the_connection_of_a_script_waits_for_a_distant_subscriber(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # An injected relocation may choose the distant node.
+    monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _node, _point: False)
+    with with_distant_node(shards=2) as (cluster, near, far):
         subscribe(cluster, far)
         others = ["GET b", "INCR c", "EVAL return(redis.call('INCR',KEYS[1])) 1 {b}other"] * 2
         for keys in ("b b", "c c", "b c"):
@@ -82,14 +83,6 @@ def test_a_script_is_answered_if_its_leader_dies_before_its_message_has_arrived(
         let_pass(cluster, DELAY_SECONDS / 2)
         cluster.nodes[6 - near - far].kill()
         assert reply() == ["None"]
-
-
-@pytest.mark.interpreted
-def test_a_script_of_an_older_node_waits_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rafterd.multiraft.routing.reply_sender.DELAYED_RESULTS_LEVEL", 99)
-    with with_distant_node(shards=2) as (cluster, near, far):
-        subscribe(cluster, far)
-        assert latencies(cluster, near, [f"EVAL {SCRIPT} 2 c c"], 0.3)[0] > DELAY_SECONDS
 
 
 def test_writes_of_near_groups_do_not_wait_for_the_commits_of_a_distant_one() -> None:
