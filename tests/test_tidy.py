@@ -39,15 +39,6 @@ CORE_FORBIDDEN = {
 LOG_CALLS = {"debug", "info", "warning", "error", "exception", "critical", "log"}
 LOG_LINE_FIELDS = {"ts", "level", "node", "event", "logger", "exception"}
 """What each line of the log has anyway; those of shards have `shard` as well."""
-KEPT_LOGGERS = {
-    f"rafterd/serving/{folder}/{name}.py": f"rafter.rafterd.serving.{name}"
-    for folder, names in {
-        "backups": ("archive_log", "backup_images"),
-        "connections": ("accept_queue", "connection_mover"),
-    }.items()
-    for name in names
-}
-"""Modules that have moved since a release. Operators filter logs by the released names."""
 
 HOME_PATH = re.compile(r"(?<![\w.])/(?:home|Users|root)/\w")
 IMPORTED_TEST = re.compile(r"^ *(?:from|import) (?:.*\btest_|.*\([^)]*\btest_)", re.MULTILINE)
@@ -244,10 +235,10 @@ def impure_core(source: str) -> list[str]:
     return complaints
 
 
-def unnamed_events(source: str, kept_logger: str | None = None) -> list[str]:
+def unnamed_events(source: str) -> list[str]:
     """Complain of a logger that is not below `rafter`, and of a message with facts in its text."""
     complaints = []
-    names = [[repr(kept_logger)]] if kept_logger else [[], ["f'rafter.{__name__}'"]]
+    names = [[], ["f'rafter.{__name__}'"]]
     for call in (node for node in nodes_of(source) if isinstance(node, ast.Call)):
         function, arguments = ast.unparse(call.func), [ast.unparse(each) for each in call.args]
         logger, _, method = function.rpartition(".")
@@ -351,7 +342,7 @@ def test_modules_keep_the_rules(module: Path) -> None:
     assert long_parts(source) == []
     assert missing_docstrings(source) == []
     assert forbidden_words(source) == []
-    assert unnamed_events(source, KEPT_LOGGERS.get(str(module))) == []
+    assert unnamed_events(source) == []
     # A package says what it exports; in a module, private names begin with an underscore.
     assert module.name == "__init__.py" or "\n__all__ = " not in source
     in_shard = set() if module.parts[:2] == ("rafterd", "supervisor") else {"shard"}

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
-from rafterd.config.schema import Config
 
 _VALUE: Final = "client.value_bytes_max"
 _PATH: Final = (
@@ -14,14 +13,11 @@ _PATH: Final = (
     ("peer.pending_bytes_max", 4, 128 << 20),
     ("peer.node_bytes_max", 8, 256 << 20),
 )
-"""Each setting, its default as a multiple of the largest value, and its default in version 0.3."""
+"""Each setting, its default as a multiple of the largest value, and its smallest default."""
 
 
 def default_sizes(values: Mapping[str, Any]) -> dict[str, int]:
-    """Return the limits that are not set: they follow a larger value, and a smaller later limit.
-
-    None falls below its default in 0.3, so a configuration of that version stays valid.
-    """
+    """Return the limits that are not set: they follow a larger value, and a smaller later limit."""
     value_bytes = max(values.get(_VALUE, 0), STRING_BYTES_DEFAULT)
     found: dict[str, int] = {}
     for key, factor, least_bytes in reversed(_PATH):
@@ -30,13 +26,3 @@ def default_sizes(values: Mapping[str, Any]) -> dict[str, int]:
         else:
             found[key] = max(least_bytes, factor * value_bytes)
     return found
-
-
-def compatible_request_bytes(config: Config) -> int:
-    """Return the size of a request that nodes of version 0.3 with the same settings accept."""
-    query_bytes, default = config.client.query_buffer_bytes_max, Config()
-    is_default = (
-        query_bytes == default.client.query_buffer_bytes_max
-        and config.peer.frame_bytes_max == default.peer.frame_bytes_max
-    )
-    return _PATH[1][2] if is_default else query_bytes

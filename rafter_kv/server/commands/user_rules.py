@@ -53,7 +53,7 @@ _NOT_KEPT: Final = re.compile(
 )
 """Further commands of Redis 8 and Valkey 9 that rafter lacks.
 
-Rules about them are dropped, since a node of 0.7.0 would disable a user who has one.
+Rules about them are accepted and dropped, so that an ACL file of those servers works.
 """
 _PASSWORD_SIGNS: Final = (b">", b"#", b"<", b"!")
 _NO_DIGEST: Final = (

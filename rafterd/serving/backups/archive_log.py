@@ -14,7 +14,7 @@ from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.multiraft.engine.engine import Engine
 
-logger: Final = logging.getLogger("rafter.rafterd.serving.archive_log")
+logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 ENTRY_BYTES_MIN: Final = 4096
 """An entry counts as at least this much, which bounds the memory of the log's index."""

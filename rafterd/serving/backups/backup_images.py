@@ -25,7 +25,7 @@ from rafterd.multiraft.snapshot.service import SnapshotService
 from rafterd.multiraft.snapshot.taker import paced
 from rafterd.serving.backups.part_requests import Answer
 
-logger: Final = logging.getLogger("rafter.rafterd.serving.backup_images")
+logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 IDLE_SECONDS: Final = 60.0
 PART_BYTES: Final = 256 << 10

@@ -24,7 +24,7 @@ from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server.commands.table import commands_with
 
-logger = logging.getLogger("rafter.rafterd.serving.accept_queue")
+logger = logging.getLogger(f"rafter.{__name__}")
 
 STARTS_MAX: Final = 64
 """Connections that one server starts in an iteration."""

@@ -32,7 +32,7 @@ from rafterd.serving.connections.connection_placement import (
 )
 from rafterd.serving.connections.load_gauge import LoadGauge
 
-logger = logging.getLogger("rafter.rafterd.serving.connection_mover")
+logger = logging.getLogger(f"rafter.{__name__}")
 
 MOVES_PER_POLL: Final = 64
 COMMANDS_PER_POLL_MIN: Final = 10

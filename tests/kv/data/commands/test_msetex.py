@@ -29,13 +29,13 @@ def test_every_key_and_no_value_needs_write_permission() -> None:
 @pytest.mark.parametrize("line", LEVEL_3)
 def test_older_nodes_get_neither_a_new_command_nor_an_acl_rule_for_it(line: str) -> None:
     with connected() as client:
-        client.front.older_nodes = [2]
+        client.front.feature_level, client.front.older_nodes = 2, [2]
         name = line.split(maxsplit=1)[0]
         for refused in (line, f"ACL SETUSER u -{name}", f"ACL SETUSER u (+{name} ~*)"):
             assert "needs feature level 3" in client.run(refused)
         assert client.multi(line).startswith("-EXECABORT")
         called = client.run(script("return redis.call(unpack(ARGV))", "", *line.encode().split()))
-        assert "Unknown" in called
+        assert "needs feature level 3" in called
         assert client.multi("HSETEX h FIELDS 1 f v", "ACL SETUSER u +hsetex") == [1, "+OK"]
 
 
