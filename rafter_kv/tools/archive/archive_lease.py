@@ -44,7 +44,8 @@ class NotHolder(Exception):
 class ArchiveLease:
     """A context manager that renews the lease in the background. Methods raise RafterError.
 
-    If the cluster grants no leases to this user, or is too old, the archiver works without one.
+    If the cluster grants no lease, such as to a user without the permission,
+    the archiver works without one.
     """
 
     def __init__(
@@ -200,7 +201,7 @@ class ArchiveLease:
                 self._warn(
                     "Warning: archiving without a lease, so run only one archiver for this "
                     "folder; the cluster neither monitors the archive nor keeps its log. A lease "
-                    f"needs feature level 4 and +rafter.node|archive ({error})"
+                    f"needs +rafter.node|archive ({error})"
                 )
             return 0, ""
         match reply:

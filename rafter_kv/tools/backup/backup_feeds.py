@@ -108,15 +108,7 @@ def _restore(client: Client, feed: Feed, deadlines: FirstDeadlines) -> None:
         return
     # Consumers may have read beyond the backup. The time in microseconds is above all they saw.
     sequence = max(feed.sequence + 2, int(now[0]) * 1_000_000 + int(now[1]))
-    try:
-        client.call(*create, b"SEQUENCE", sequence, b"RESET")
-    except ServerError as error:
-        if "syntax error" not in str(error) and "RESET needs" not in str(error):
-            raise
-        # Below feature level 4, changes between these two commands get no entry.
-        fields = b"event", b"reset", b"key", b"", b"sequence", sequence
-        client.call(b"XADD", feed.stream, b"*", *fields)
-        client.call(*create, b"SEQUENCE", sequence + 1)
+    client.call(*create, b"SEQUENCE", sequence, b"RESET")
 
 
 def _pending_entries(feed: Feed) -> Iterator[Command]:

@@ -21,11 +21,9 @@ DEFAULT_MODE: Final = "default-announce-mode"
 no parameter, but their nodes report it as one, so backups may have it."""
 
 
-def settings_of(status: ClusterStatus) -> dict[str, str] | None:
-    """Return the values of CONFIG SET; None if the node is too old to report them."""
-    if "settings" not in status.others:
-        return None
-    values = record_of(status.others["settings"])
+def settings_of(status: ClusterStatus) -> dict[str, str]:
+    """Return the values of CONFIG SET."""
+    values = record_of(status.others.get("settings", {}))
     return {name: text.decode() for name, text in values.items() if isinstance(text, bytes)}
 
 

@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
-from rafter_core.features import FEED_NOEVICT_LEVEL, PACKED_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client, unexpected_reply
 from rafter_kv.client.cluster_status import ClusterStatus, fetch_status, members_of, number_of
 from rafter_kv.client.connection import (
@@ -69,8 +68,6 @@ class BackupSource:
         """The incarnations of the cluster's nodes, after `prepare`."""
         self.settings: dict[str, str] | None = None
         """The values of CONFIG SET, after `prepare`."""
-        self.format = 1
-        """The oldest format of backups that can hold the snapshots, after `prepare`."""
         self._name = ""
         self._miscounts = Counter[tuple[int, ...]]()
         # By group, the node that keeps its snapshot.
@@ -133,9 +130,6 @@ class BackupSource:
         owners, members = tuple(slot_owners(status)), _members(status)
         self.nodes = incarnations(status)
         self.settings = settings_of(status)
-        level = number_of(status.others.get("feature_level"))
-        steps = PACKED_LEVEL, STREAM_OPTIONS_LEVEL, FEED_NOEVICT_LEVEL
-        self.format = 1 + sum(level >= each for each in steps)
         try:
             moment_ms, count = self._keep_snapshots()
             self._check_count(count, owners, bool(status.others.get("resharding")))
@@ -169,7 +163,7 @@ class BackupSource:
 
     def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
-        self._name = (PACKED_PREFIX if self.format > 1 else "") + secrets.token_hex(8)
+        self._name = PACKED_PREFIX + secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:

@@ -81,7 +81,7 @@ def backup() -> None:
 def take(settings: Settings, name: str, keep: int | None, omits_users: bool) -> None:
     """Back up the whole cluster into FILE, or `-` for standard output."""
     from rafter_kv.tools.archive.retention import prune_backups, unused_name
-    from rafter_kv.tools.backup.backup_file import BackupWriter, Header
+    from rafter_kv.tools.backup.backup_file import FORMAT, BackupWriter, Header
     from rafter_kv.tools.backup.backup_source import BackupSource
     from rafter_kv.tools.backup.blocks import BackupError
     from rafter_kv.version import RAFTER_VERSION
@@ -105,7 +105,7 @@ def take(settings: Settings, name: str, keep: int | None, omits_users: bool) -> 
                 moment_ms,
                 len(source.groups),
                 RAFTER_VERSION,
-                format=source.format,
+                format=FORMAT,
                 nodes=source.nodes,
                 users=users,
                 settings=source.settings,

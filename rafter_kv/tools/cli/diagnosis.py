@@ -111,7 +111,7 @@ def is_up(node: Record) -> bool:
 
 def lacks_replica(status: ClusterStatus, group: Record) -> bool:
     """Return whether a group has fewer usable replicas than it should."""
-    return _complete_replicas(group) < number_of(status.others.get("replication"))
+    return len(usable_nodes(group)) < number_of(status.others.get("replication"))
 
 
 def _problems(status: ClusterStatus) -> Iterator[Problem]:
@@ -255,13 +255,8 @@ def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:
             yield f"a certificate of node {cell_text(row.get('id'))} {expiry_text(expiry)}"
 
 
-def _complete_replicas(group: Record) -> int:
-    """Count the usable replicas. Earlier versions also count one that moves and has no vote yet."""
-    return len(usable_nodes(group)) - bool(group.get("moving") and "usable" not in group)
-
-
 def archives_of(status: ClusterStatus) -> list[Record]:
-    """Return the archives that the cluster knows. There are none below feature level 4."""
+    """Return the archives that the cluster knows."""
     return records_of(status.others.get("archives", []))
 
 

@@ -72,7 +72,7 @@ def balance(settings: Settings, nodes: bool) -> None:
         output.records(MOVE_COLUMNS, [row for move in moves for row in _move_rows(move, groups)])
     if unplaced := unplaced_text(status):
         complain(f"Warning: {unplaced}")
-    if moves and status.others.get("balanced") == 0:  # older versions do not report it
+    if moves and not status.others.get("balanced"):
         complain(
             "The cluster keeps its initial placement. To enable rebalancing, run: rafter-cli "
             f"replicas {copies}"

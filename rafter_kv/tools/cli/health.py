@@ -12,7 +12,7 @@ from rafter_kv.client.cluster_status import (
     fetch_status,
     number_of,
 )
-from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.client.connection import RafterError
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.cli.diagnosis import archive_details, archives_of, problems_of, warnings_of
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
@@ -109,6 +109,4 @@ def record_backup(client: Client, moment_ms: int) -> None:
     try:
         client.call(b"RAFTER.NODE", b"BACKUP", moment_ms)
     except RafterError as error:
-        # Clusters before feature level 2 answer ERR.
-        if not (isinstance(error, ServerError) and error.code == "ERR"):
-            complain(f"Warning: the time of the backup was not recorded: {printable(str(error))}")
+        complain(f"Warning: the time of the backup was not recorded: {printable(str(error))}")

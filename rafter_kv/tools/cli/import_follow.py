@@ -7,7 +7,6 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import closing
-from functools import cache
 from itertools import count, islice
 from typing import Final
 
@@ -29,10 +28,9 @@ from rafter_kv.tools.importing.import_check import (
     check_entries,
     check_omissions,
     fault_text,
-    supported,
 )
 from rafter_kv.tools.importing.importer import Importer, load_libraries
-from rafter_kv.tools.importing.key_copies import ask, has_filters, info_fields
+from rafter_kv.tools.importing.key_copies import ask, info_fields
 from rafter_kv.tools.importing.replica_link import History, ReplicaLink
 from rafter_kv.tools.importing.sync_file import read_sync_file
 
@@ -123,7 +121,7 @@ class _Following:
         history.dump.seek(0)
         file = RdbFile(history.dump, size_bytes, take_binary_document=lambda *_: None)
         entries = ((entry, entry.database) for entry in file.entries())
-        check_entries(supported(file, entries, cache(lambda: has_filters(self._target))))
+        check_entries(entries)
         check_omissions(file, self._may_skip)
         self._has_indexes = INDEXES in file.passed_over
         if not is_first:

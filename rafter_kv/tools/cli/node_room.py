@@ -12,7 +12,7 @@ from rafter_kv.terminal.output import cell_text
 
 
 def room_of(status: ClusterStatus) -> Room:
-    """Return the room of the nodes that are up. Earlier versions report no limits."""
+    """Return the room of the nodes that are up."""
     room = Room(
         {
             number_of(row.get("id")): Space(*(number_of(row.get(name)) for name in Space._fields))

@@ -32,7 +32,7 @@ def critical_zones(status: ClusterStatus) -> list[str]:
 def survival_text(status: ClusterStatus) -> str:
     """Say which single failures the cluster survives now.
 
-    Returns "" if a quorum is already lost, or the node has a version that does not tell.
+    Returns "" if a quorum is already lost, or the status does not tell.
     """
     if "critical_nodes" not in status.others or groups_without_quorum(status):
         return ""
@@ -74,19 +74,14 @@ def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -
         }
         for group in status.groups
     }
-    replacing = set()
-    if "system_usable" in status.others:
-        current[0] = _numbers(status.others["system_usable"])
-    else:  # an earlier version, which does not say which replicas vote
-        replacing = {number_of(row.get("id")) for row in status.nodes if row.get("replacing")}
-        current |= {group.get("group"): set() for group in status.groups if group.get("moving")}
+    current[0] = _numbers(status.others.get("system_usable"))
     up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}
     planned = {group.get("group"): {*members_of(group)} for group in status.groups}
     joined = [row for row in status.nodes if row.get("incarnation") or row.get("replacing")]
     planned[0] = up | {number_of(row.get("id")) for row in joined}
     needing = []
     for each in _all_groups(status):
-        usable = (each.healthy & current.get(each.group, each.healthy)) - replacing
+        usable = each.healthy & current.get(each.group, each.healthy)
         # A replica that is being replaced or rebuilt has no vote for a while.
         expected = each.members | planned[each.group]
         can_spare = len(expected) >= 3 and len(each.members | (expected & up)) > 1
@@ -105,11 +100,8 @@ def _counted_without(node: int, group: Record) -> set[int]:
 
 
 def usable_nodes(group: Record) -> set[int]:
-    """Return the nodes whose replica of a group could serve, or for earlier versions does."""
-    if "usable" in group:
-        return _numbers(group["usable"])
-    rows = records_of(group["replicas"])
-    return {number_of(row.get("node")) for row in rows if cell_text(row.get("state")) == "serving"}
+    """Return the nodes whose replica of a group could serve."""
+    return _numbers(group.get("usable"))
 
 
 def unusable_voters(status: ClusterStatus, reason: str) -> dict[int, list[int]]:

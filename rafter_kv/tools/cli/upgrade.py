@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 
 from rafter_kv.client.cluster_status import ClusterStatus, number_of
-from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.tools.cli.nodes import wait_until_done
 from rafter_kv.tools.cli.options import Settings, pass_settings
 
@@ -28,11 +27,6 @@ def finalize(settings: Settings) -> None:
         return "waiting until all nodes have the new level" if is_held else ""
 
     with settings.client() as client:
-        try:
-            client.call(b"RAFTER.FINALIZE")
-        except ServerError as error:
-            if "unknown command" not in error.message:
-                raise
-            raise RafterError("cannot finalize the upgrade: first upgrade all nodes") from error
+        client.call(b"RAFTER.FINALIZE")
         level = number_of(wait_until_done(client, left).others.get("feature_level"))
     settings.output().fields({"feature_level": level}, plain=f"feature level {level}")

@@ -58,12 +58,7 @@ def watch(settings: Settings, pattern: bytes, events: str, keys_only: bool) -> N
 
 def _create(client: Client, stream: str, options: list[bytes | str | int]) -> None:
     create = b"RAFTER.FEED", b"CREATE", stream, *options
-    try:
-        client.call(*create, b"MAXBYTES", STREAM_BYTES_MAX, read_only=True)  # idempotent
-    except RafterError as error:
-        if "syntax error" not in str(error) and "MAXBYTES needs" not in str(error):
-            raise
-        client.call(*create, read_only=True)  # below feature level 4
+    client.call(*create, b"MAXBYTES", STREAM_BYTES_MAX, read_only=True)  # idempotent
 
 
 def _changes(

@@ -11,11 +11,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from functools import cached_property, partial
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
-from rafter_core.features import STREAM_OPTIONS_LEVEL
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, Unavailable
 from rafter_kv.data.rdb.errors import RdbError
@@ -37,14 +36,13 @@ from rafter_kv.tools.importing.import_commands import (
     commands_of,
     name_beside,
 )
-from rafter_kv.tools.importing.importer import PATIENCE_SECONDS, fitted, has_stream_options
+from rafter_kv.tools.importing.importer import PATIENCE_SECONDS
 from rafter_kv.tools.importing.key_copies import (
     Copy,
     are_equal,
     ask,
     expiry_command,
     filter_bytes,
-    has_filters,
     read_source,
     read_target,
     value_of,
@@ -201,17 +199,7 @@ class Follower:
                 self._changed[database, key] = None
         if len(self._changed) > CHANGED_KEYS_MAX or name == b"SWAPDB":
             self._changed, self._walk = {}, self._all_keys()
-        if spec is None or (spec.group == "bf" and not self._has_filters):
-            return False
-        return spec.needed_level(command) < STREAM_OPTIONS_LEVEL or self._has_stream_options
-
-    @cached_property
-    def _has_stream_options(self) -> bool:
-        return patiently(partial(has_stream_options, self._target))
-
-    @cached_property
-    def _has_filters(self) -> bool:
-        return has_filters(self._target)
+        return spec is not None
 
     def _all_keys(self) -> Iterator[tuple[int, bytes]]:
         """Yield the keys of the source, and those that only the target has."""
@@ -285,7 +273,7 @@ class Follower:
             return str(error)
         # A half-loaded filter would deny items that it has.
         name = name_beside(key) if module_type_of(original.payload or b"") == BLOOM_TYPE else key
-        making = commands_of(name, (patiently(partial(fitted, self._target, v)) for v in values))
+        making = commands_of(name, iter(values))
         ending: list[Command] = [] if name == key else [[b"RENAME", name, key]]
         if original.expires_ms:
             ending.append([b"PEXPIREAT", key, original.expires_ms])
@@ -301,7 +289,7 @@ class Follower:
     def _is_unsupported(self, payload: bytes | None) -> bool:
         if not payload or module_type_of(payload) == JSON_TYPE:
             return False
-        if filter_bytes(payload) and self._has_filters:
+        if filter_bytes(payload):
             return False
         return payload[0] in (ValueType.MODULE, ValueType.ARRAY)
 

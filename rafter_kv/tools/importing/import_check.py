@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -19,7 +19,7 @@ from rafter_kv.data.rdb.file_reader import (
     UNREAD_FILTERS,
     Entry,
 )
-from rafter_kv.data.rdb.values import BloomData, JsonData
+from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
@@ -37,21 +37,6 @@ VALUE_BYTES_DEFAULT: Final = 64 << 20
 BYTES_MAX: Final = 512 << 20
 """No setting allows a longer string or member."""
 INDEXES_LEFT_OUT: Final = f"not imported: {INDEXES}; create the indexes again with FT.CREATE"
-EARLY_FILTERS: Final = "Bloom filters, which the cluster takes after `rafter-cli upgrade finalize`"
-
-
-def supported(
-    dump: Dump, entries: Iterable[tuple[Entry, int]], takes_filters: Callable[[], bool]
-) -> Iterator[tuple[Entry, int]]:
-    """Yield the entries that the target's feature level allows; the dump passes over the others."""
-    del dump.passed_over[EARLY_FILTERS]  # a dump may be read twice
-    for entry, database in entries:
-        if not isinstance(entry.value, BloomData) or takes_filters():
-            yield entry, database
-        else:
-            dump.passed_over[EARLY_FILTERS] += 1
-            if dump.passed_over[EARLY_FILTERS] <= NAMED_KEYS_MAX:
-                dump.unread_keys.append(entry.key)
 
 
 def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
@@ -114,8 +99,8 @@ def unsupported_text(passed_over: Mapping[str, int]) -> str:
     faults = []
     if count := passed_over.get(MODULE_KEYS, 0) + passed_over.get(ARRAYS, 0):
         faults.append(f"{count:,} keys have types that rafter lacks")
-    filters = [what for what in (UNREAD_FILTERS, EARLY_FILTERS) if passed_over.get(what)]
-    faults += [f"{passed_over[what]:,} keys are {what}" for what in filters]
+    if count := passed_over.get(UNREAD_FILTERS, 0):
+        faults.append(f"{count:,} keys are {UNREAD_FILTERS}")
     if count := passed_over.get(BINARY_DOCUMENTS, 0):
         faults.append(
             f"{count:,} JSON documents have a binary encoding, as in Redis 8.8, and can be "

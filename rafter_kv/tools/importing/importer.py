@@ -26,7 +26,7 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data.rdb.file_reader import Entry
-from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value, before_redis_8
+from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.importing.import_commands import (
     BATCH_BYTES_MAX,
@@ -42,7 +42,7 @@ from rafter_kv.tools.importing.spreading import Spreading
 
 CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
-"""Longer strings and payloads are sent in parts: older servers take 8 MiB by default."""
+"""Longer strings and payloads are sent in parts: a server may limit the length of an argument."""
 PATIENCE_SECONDS: Final = 60.0
 """How long an import may make no progress. An election takes a few seconds."""
 _PAUSE_SECONDS: Final = 0.2
@@ -337,7 +337,7 @@ def _build(
         expected += data_type.length(part) - len(
             part.deadlines if isinstance(part, HashData) else ()
         )
-        return fitted(client, part)
+        return part
 
     parts = map(counted, parts)
     try:
@@ -366,23 +366,6 @@ def _build(
             )
             return b"OK" if may_expire and error.message == "ERR no such key" else error
         raise
-
-
-def has_stream_options(client: Client) -> bool:
-    """Return whether a cluster has the stream commands of feature level 4."""
-    try:
-        client.call(
-            b"XCFGSET", b"rafter-cli-import:none", read_only=True
-        )  # without options, it only fails
-    except ServerError as error:
-        return error.message == "ERR no such key"
-    return True
-
-
-def fitted(client: Client, value: Value) -> Value:
-    """Return a value without the state that a cluster below feature level 4 cannot hold."""
-    older = before_redis_8(value)
-    return value if older is value or has_stream_options(client) else older
 
 
 def load_libraries(

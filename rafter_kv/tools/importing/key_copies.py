@@ -172,11 +172,6 @@ def value_of(payload: bytes) -> Value:
     return load(payload, FILTER_BYTES_MAX) if is_filter else load(payload)
 
 
-def has_filters(client: Client) -> bool:
-    """Return whether the feature level of a cluster has Bloom filters."""
-    return any(each[b"name"] == b"bf" for each in ask(client, [b"HELLO"])[0][b"modules"])
-
-
 def _reads(keys: Sequence[bytes], expiry: bytes, documents: Container[bytes] = ()) -> list[Command]:
     reads: list[Command] = []
     for key in keys:

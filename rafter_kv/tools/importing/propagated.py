@@ -25,7 +25,7 @@ def translated(command: list[bytes]) -> list[list[bytes]]:
         return _without_stream_options(command)
     if name == b"MSETEX" and len(command) > 1 and command[1].isdigit():
         end = min(2 + 2 * int(command[1]), len(command))
-        # SET works at every feature level. Of repeated options, Redis makes only the last absolute.
+        # Of repeated options, Redis makes only the last absolute.
         expiry = [word for word in command[end:] if word.upper() not in (b"NX", b"XX")][-2:]
         return [[b"SET", *command[at : at + 2], *expiry] for at in range(2, end, 2)]
     return [command]

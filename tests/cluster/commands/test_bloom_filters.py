@@ -2,7 +2,6 @@
 
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -10,14 +9,12 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.client.connection import pack_command
 from rafter_kv.data.bloom_shape import new_shape
 from rafter_kv.data.rdb.payload import INFLATED_BYTES_MAX, dump
 from rafter_kv.data.rdb.values import BloomData
 from rafter_kv.tools.importing.key_copies import value_of
 from tests.cluster.backups import cli
 from tests.cluster.kit import HOST, Cluster, running_cluster
-from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.workload import connect
 from tests.kv.data.rdb.redis_values import ask
 from tests.kv.tools.cli.kit import following
@@ -169,56 +166,6 @@ def test_a_live_import_reads_a_filter_that_inflates_beyond_the_limit_of_restore(
     ask(source, "RESTORE", "a", 0, dump(value), "REPLACE")
     is_equal = value_of(ask(source, "DUMP", "a")) == value
     assert is_equal
-
-
-@pytest.mark.long
-def test_an_import_can_still_skip_filters_below_their_level(
-    source: RealRedis, tmp_path: Path
-) -> None:
-    old, log = Cluster(tmp_path / "cluster", 1, groups=1), tmp_path / "log"
-    try:
-        old[1].start(packages=packages_of(RELEASES[6], tmp_path / "old"))
-        old[1].wait_ready()
-        wait_for(lambda: old[1].has_all_commands(6))
-        with following(old.endpoints, f"redis://{HOST}:{source.port}", log, "--skip-unsupported"):
-            ask(source, "BF.ADD", "a", "new")
-        ask(source, "SET", "plain", 1)
-        ask(source, "SAVE")
-        file = str(tmp_path / "dump.rdb")
-        skipping, strict = cli(old, "import", "--skip-unsupported", file), cli(old, "import", file)
-    finally:
-        old.stop()
-    assert "were left out" in log.read_text()
-    assert (skipping.returncode, strict.returncode) == (0, 1), skipping.stderr
-    assert b"1 keys imported" in skipping.stdout
-    assert b"after `rafter-cli upgrade finalize` (2)" in skipping.stderr
-
-
-def test_filters_stop_an_import_before_its_first_write_while_the_upgrade_is_held(
-    source: RealRedis, tmp_path: Path
-) -> None:
-    ask(source, "SET", "plain", 1)
-    ask(source, "SAVE")
-    log = tmp_path / "commands.aof"
-    log.write_bytes(pack_command([b"SET", b"other", b"1"]) + pack_command([b"BF.ADD", b"f", b"x"]))
-    files = [str(tmp_path / "dump.rdb")], [str(log)]
-    held = Cluster(tmp_path / "cluster", 1, groups=1)
-    with ExitStack() as stack:
-        stack.callback(held.stop)
-        held[1].start(packages=packages_of(RELEASES[6], tmp_path / "old"))
-        wait_for(lambda: held[1].has_all_commands(6), "the release has its level", 60)
-        assert held[1].terminate() == 0
-        held[1].start({"RAFTERD_HOLD_UPGRADE": "true"})
-        held[1].wait_ready()
-        wait_for(lambda: held[1].has_all_commands(6))
-        target = stack.enter_context(connect(held[1].client_port))
-        for origin in (*files, ["--follow", f"redis://{HOST}:{source.port}"]):
-            strict = cli(held, "import", *origin)
-            assert (strict.returncode, target.dbsize()) == (1, 0)
-            assert b"finalize`; --skip-unsupported leaves them out" in strict.stderr
-        for origin in files:
-            assert cli(held, "import", "--skip-unsupported", *origin).returncode == 0
-        assert sorted(target.keys()) == [b"other", b"plain"]
 
 
 def test_only_a_new_item_aborts_a_watching_transaction(client: Any) -> None:

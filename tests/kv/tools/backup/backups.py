@@ -45,7 +45,7 @@ def filled() -> Databases:
 
 
 def image(databases: Databases) -> list[bytes]:
-    prepared = PreparedSnapshot(databases, Sessions(), 99)
+    prepared = PreparedSnapshot(databases, Sessions(), 99, is_backup=True)
     try:
         return list(write_image(prepared))
     finally:
@@ -70,6 +70,7 @@ class ClusterServer(RespServer):
         self.asked: Counter[int] = Counter()
         self.handlers |= {
             b"RAFTER.STATUS": self._status,
+            b"RAFTER.NODE": lambda _: b"+OK\r\n",
             b"ACL": lambda _: b"*0\r\n",
             b"MULTI": lambda _: b"+OK\r\n",
             b"TIME": lambda _: b"+QUEUED\r\n",

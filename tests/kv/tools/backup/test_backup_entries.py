@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_core.sessions.session import Sessions
 from rafter_kv.data.commands.plain_values import plain_value
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.rdb.file_reader import Entry
@@ -17,7 +16,6 @@ from rafter_kv.data.rdb.values import (
     Value,
 )
 from rafter_kv.data.state.databases import Databases
-from rafter_kv.data.state.snapshots import PreparedSnapshot, write_image
 from rafter_kv.tools.backup.backup_entries import Fingerprint, SnapshotCounts, snapshot_content
 from rafter_kv.tools.backup.backup_file import GroupSnapshot
 from rafter_kv.tools.backup.blocks import BackupError
@@ -103,11 +101,11 @@ def test_packed_data_yields_the_same_entries_and_counts() -> None:
     run(databases.first, b"HSET medium field " + LONG * 50)
     run(databases.first, b"HSET expiring field value")
     run(databases.first, b"HEXPIRE expiring 100 FIELDS 1 field")
+    unpacked = image(databases)
     while databases.first.rest():
         pass
-    packed = PreparedSnapshot(databases, Sessions(), 99, is_backup=True, is_packed=True)
     found = []
-    for chunks in ([*write_image(packed)], image(databases)):
+    for chunks in (image(databases), unpacked):
         counts = SnapshotCounts()
         counts.take(chunks)
         entries = {

@@ -107,6 +107,7 @@ def node_row(number: int, **more: Any) -> dict[str, Any]:
 def group_row(number: int, *members: int, **more: Any) -> dict[str, Any]:
     replicas = [{"node": member, "keys": 100 * number} for member in members]
     row = {"group": number, "members": list(members), "preferred": members[0]}
+    row["usable"] = list(members)
     return {**row, "leader": members[0], "moving": 0, "replicas": replicas, **more}
 
 
@@ -116,7 +117,7 @@ def answer_status(server: RespServer, *replies: dict[str, Any]) -> None:
 
     def status(_: object) -> bytes:
         reply = left.pop(0) if len(left) > 1 else left[0]
-        return encode({**STATUS, "replication": 2, **reply}, resp3=True)
+        return encode({**STATUS, "replication": 2, "balanced": 1, **reply}, resp3=True)
 
     server.handlers[b"RAFTER.STATUS"] = status
 

@@ -19,7 +19,7 @@ GROUP = group_row(1, 1, 2, replicas=[{"node": node, "state": "serving"} for node
         ({}, []),
         ({"nodes": [*NODES, node_row(3, state="unreachable")]}, ["node 3 is down"]),
         ({"replication": 3}, ["group 1 lacks a replica"]),
-        ({"groups": [GROUP | {"moving": 1}]}, ["group 1 lacks a replica"]),
+        ({"groups": [GROUP | {"moving": 1, "usable": [1]}]}, ["group 1 lacks a replica"]),
         ({"groups": [GROUP | {"leader": 0}]}, ["group 1 lacks a leader"]),
         (
             {"replication": 3, "groups": [GROUP, GROUP | {"group": 2}]},
