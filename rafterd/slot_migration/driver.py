@@ -10,7 +10,6 @@ import logging
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_core.features import PACKED_LEVEL, STREAM_CHUNKS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -204,12 +203,7 @@ class Driver:
         for record in [*records_ahead(self._machine.databases, self._handover())]:
             self._send(record, 0)
         self._check_source()
-        export = Export(
-            self._machine.databases,
-            self._host.buggify("migration.follow_all"),
-            self._machine.feature_level() >= PACKED_LEVEL,
-            self._machine.feature_level() >= STREAM_CHUNKS_LEVEL,
-        )
+        export = Export(self._machine.databases, self._host.buggify("migration.follow_all"))
         try:
             for rounds in range(ROUNDS_MAX):
                 # The pause may grow when clients write nearly as fast as the copy goes.

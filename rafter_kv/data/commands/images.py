@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 RELEASE_OFFSET: Final = -1
 """RAFTER.IMAGEPART with this offset frees the snapshot."""
 PACKED_PREFIX: Final = "packed-"
-"""A client that can read snapshot format 4 begins the name of its backup with this."""
+"""The name of a backup begins with this, or a node with 0.8.0 writes an older snapshot format."""
 
 command: Final = data_commands(group="server")
 

@@ -8,8 +8,6 @@ from typing import Any, Final
 
 from rafter_core.features import (
     FEATURE_LEVEL,
-    SEARCH_PORTIONS_LEVEL,
-    SEARCH_RULES_LEVEL,
     STOP_WORDS_LEVEL,
 )
 from rafter_core.slices import Incremental
@@ -110,9 +108,9 @@ def _gathering(
     groups: Groups, command: Arguments, request: Request | None, grants: bytes
 ) -> Incremental[list[Result]]:
     name = command[0]
-    has_portions = groups.can_resume and groups.level >= SEARCH_PORTIONS_LEVEL and name != INFO
+    has_portions = groups.can_resume and name != INFO
     prefix = IN_PORTIONS if has_portions else b""
-    if request is not None and groups.level >= SEARCH_RULES_LEVEL:
+    if request is not None:
         rules = [APPROXIMATE if groups.may_approximate else REVISED]
         rules += [SEEK_STOP_WORDS] if groups.level >= STOP_WORDS_LEVEL else []
         command = [*command[:3], *rules, *command[3:]]

@@ -6,7 +6,6 @@ from typing import Final
 
 from msgspec import msgpack
 
-from rafter_kv.data.state.key_frames import chunked_parts
 from rafter_kv.data.state.removed import dropped
 from rafter_kv.data.state.stored_keys import StoredKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
@@ -72,7 +71,7 @@ def _moving_value(keys: StoredKeys, key: bytes, replaced: Replaced) -> Relocatio
 def _rebuilt(value: Collection) -> Collection:
     """Return an idle copy, as a replica would load it from a snapshot."""
     copy = type(value)()
-    for part in chunked_parts(value, True):
+    for part in value.packed_parts():
         copy.take_packed_part(msgpack.decode(msgpack.encode(part)))
     if not copy.is_packable:
         copy.compact()

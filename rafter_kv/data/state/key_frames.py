@@ -1,7 +1,7 @@
 """Encodes the keys of one bucket as frames. `data.state.snapshots` describes the format."""
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -12,9 +12,7 @@ from rafter_kv.data.state.image_frames import CHUNK_BYTES, Body, FrameKind
 from rafter_kv.data.types.registry import NUMBERS
 from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.data.values.packed_array import as_plain
 from rafter_kv.data.values.packed_collection import PackedCollection
-from rafter_kv.data.values.stream import Stream
 
 _ARRAY_OF_2, _ARRAY_OF_3, _ARRAY_OF_6 = b"\x92", b"\x93", b"\x96"
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
@@ -33,21 +31,10 @@ def page_bodies(number: int, pages: list[bytes]) -> Iterator[Body]:
             give_way()
 
 
-def chunked_parts(value: Collection, has_stream_chunks: bool) -> Iterator[list[Any]]:
-    """Return the `packed_parts` of a value. Those of streams have chunks from feature level 4."""
-    if has_stream_chunks and isinstance(value, Stream):
-        return value.chunk_parts()
-    return value.packed_parts()
-
-
 def key_bodies(
-    values: dict[bytes, Value],
-    deadlines: dict[bytes, int],
-    is_packed: bool,
-    is_chunked: bool,
-    has_stream_chunks: bool,
+    values: dict[bytes, Value], deadlines: dict[bytes, int], is_chunked: bool
 ) -> Iterator[Body]:
-    """Yield frames that exceed a chunk by one value at most. The flags allow PACKED and CHUNKED."""
+    """Yield frames that exceed a chunk by one value at most. `is_chunked` allows CHUNKED."""
     items: list[bytes | int | None] = []
     size = 0
     for count, (key, value) in enumerate(values.items()):
@@ -56,13 +43,11 @@ def key_bodies(
         if isinstance(value, LongString):
             yield _large_body(key, value.blocks(), deadlines.get(key))
             continue
-        if is_packed and isinstance(value, PackedCollection):
+        if isinstance(value, PackedCollection):
             yield [_encode([FrameKind.PACKED, value.number, key, deadlines.get(key), value.data])]
             continue
         if isinstance(value, Collection):
-            yield from _collection_bodies(
-                key, value, deadlines.get(key), is_chunked, has_stream_chunks
-            )
+            yield from _collection_bodies(key, value, deadlines.get(key), is_chunked)
             continue
         if len(value) > CHUNK_BYTES:
             yield _large_body(key, views_of(value), deadlines.get(key))
@@ -77,22 +62,13 @@ def key_bodies(
 
 
 def _collection_bodies(
-    key: bytes,
-    value: Collection,
-    deadline_ms: int | None,
-    is_chunked: bool,
-    has_stream_chunks: bool,
+    key: bytes, value: Collection, deadline_ms: int | None, is_chunked: bool
 ) -> Iterator[Body]:
-    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
+    number = NUMBERS[type(value)]
     fields = (FrameKind.CHUNKED if is_chunked else FrameKind.COLLECTION, number, key, deadline_ms)
     head = _ARRAY_OF_6 + b"".join(map(_encode, fields))
-    if isinstance(value, PackedCollection):
-        yield [head, as_plain(value.data), _encode(True)]
-        return
     # Encode each part at once, while its members are in the CPU cache.
-    parts = map(
-        _encode, chunked_parts(value, has_stream_chunks) if is_chunked else value.image_parts()
-    )
+    parts = map(_encode, value.packed_parts() if is_chunked else value.image_parts())
     part = next(parts)
     while True:
         following = next(parts, None)

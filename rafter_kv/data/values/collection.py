@@ -125,7 +125,7 @@ class Collection:
         raise NotImplementedError
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        """Like `image_parts`, in the format of feature level 3, which holds chunks as stored.
+        """Like `image_parts`, but with chunks as they are stored.
 
         Equal collections may yield different parts.
         """

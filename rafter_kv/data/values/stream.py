@@ -257,8 +257,8 @@ class Stream(Collection):
         """
         return self._parts(False)
 
-    def chunk_parts(self) -> Iterator[list[Any]]:
-        """Like `image_parts`, with chunks as they are stored. From feature level 4 on."""
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Like `image_parts`, with chunks as they are stored."""
         return self._parts(True)
 
     def _parts(self, is_packed: bool) -> Iterator[list[Any]]:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.data.commands.images import PACKED_PREFIX, RELEASE_OFFSET
+from rafter_kv.data.commands.images import RELEASE_OFFSET
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
@@ -73,7 +73,7 @@ class BackupImages:
             return  # `read` tells the client
         image = self._images[group] = _Image(name, ahead_ms, self._now_seconds())
         self._snapshots.lend(group)
-        prepared = machine.prepare_image(name.startswith(PACKED_PREFIX.encode()))
+        prepared = machine.prepare_image()
         image.writing = self._writer.submit(self._write, image, machine, prepared)
         image.writing.add_done_callback(
             lambda _: self._call_soon(partial(self._written, group, image))

@@ -155,16 +155,12 @@ def test_idle_sessions_are_forgotten_by_the_time_of_the_log() -> None:
     assert machine.session_count == 0
 
 
-@pytest.mark.parametrize("names_forgotten", [False, True])
-def test_an_image_names_forgotten_sessions_where_all_nodes_can_read_that(
-    names_forgotten: bool,
-) -> None:
+def test_an_image_names_forgotten_sessions() -> None:
     machine, log = KeyValueMachine(), Log()
-    machine.has_new_formats = lambda: names_forgotten
     write(machine, log, 1, b"SET a 1")
     apply(machine, log.entry(IDLE_MILLISECONDS_MAX + 2))
     assert machine.forgets(1, 0)
-    assert restored(machine).forgets(1, 0) == names_forgotten
+    assert restored(machine).forgets(1, 0)
     assert restored(machine).hash() == machine.hash()
 
 

@@ -78,15 +78,14 @@ class Move:
         self.table = initial_table(1).with_moved(1, slots, 2)
         self.sent_bytes = self._chunks = 0
 
-    def begin(self, *, follows_all: bool = False, is_packed: bool = True) -> None:
+    def begin(self, *, follows_all: bool = False) -> None:
         mask = self.table.mask_of(2)
         self.source.migrate(SWEEP)
         self.target.migrate(SWEEP)
         self.target.migrate(IMPORT, mask)
         while self.source.migrate(EXPORT, mask)[0]:
             pass
-        has_level_4 = is_packed and bool(self.source.trailer)
-        self.export = Export(self.source.machine.databases, follows_all, is_packed, has_level_4)
+        self.export = Export(self.source.machine.databases, follows_all)
 
     def send(self, time_ms: int = 0) -> Any:
         if self.export.is_round_over:

@@ -25,7 +25,7 @@ def test_the_target_gets_exactly_what_random_commands_leave_during_the_copy(
         begin, database = chance.randrange(1 + len(commands) // 2), 0
         for at, command in enumerate([*commands, (b"DBSIZE",)]):
             if at == begin:
-                move.begin(follows_all=follows_all, is_packed=chance.random() < 0.5)
+                move.begin(follows_all=follows_all)
             name = name_of(command)
             if name == b"SELECT":
                 database = chance.randrange(2)

@@ -1,7 +1,5 @@
 """Dense arrays reach only the formats of feature level 4, and no digest."""
 
-import pytest
-
 from rafter_core.sessions.session import Sessions
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.snapshots import (
@@ -32,8 +30,8 @@ def stored(databases: Databases) -> PackedCollection:
     return value
 
 
-def image(databases: Databases, is_packed: bool) -> bytes:
-    prepared = PreparedSnapshot(databases, Sessions(), 0, is_packed=is_packed)
+def image(databases: Databases) -> bytes:
+    prepared = PreparedSnapshot(databases, Sessions(), 0)
     data = b"".join(write_image(prepared))
     prepared.close()
     return data
@@ -44,14 +42,12 @@ def test_a_keyspace_packs_densely_only_once_it_may() -> None:
     assert [is_dense(stored(rested(each)).data) for each in (False, True)] == [False, True]
 
 
-def test_digests_and_unpacked_snapshots_do_not_show_the_form() -> None:
+def test_digests_do_not_show_the_form() -> None:
     plain, dense = rested(False), rested(True)
     assert collection_digest(stored(plain), 1) == collection_digest(stored(dense), 1)
-    assert image(plain, False) == image(dense, False)
 
 
-@pytest.mark.parametrize("is_packed", [False, True])
-def test_a_dense_array_survives_a_snapshot(is_packed: bool) -> None:
+def test_a_dense_array_survives_a_snapshot() -> None:
     reader = ImageReader()
-    reader.read([image(rested(True), is_packed)])
+    reader.read([image(rested(True))])
     assert [*stored(reader.databases).image_parts()] == [[1, *MEMBERS]]

@@ -123,7 +123,7 @@ def test_a_large_value_has_a_frame_like_any_other(size: int, deadline_ms: int | 
     if deadline_ms is not None:
         keyspace.set_deadline(b"large", deadline_ms)
     expected = frames(
-        HEADER,
+        [FrameKind.HEADER, "rafter-kv", 5, 99],
         [FrameKind.KEYS, [b"large", value, deadline_ms]],
         [FrameKind.END, 0, 1, 0 if deadline_ms is None else 1],
     )

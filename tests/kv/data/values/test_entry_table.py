@@ -55,7 +55,7 @@ def test_a_stream_holds_what_a_dict_would(ms_bits: int, sequence_bits: int) -> N
             del model[entry_id]
         check(original.entries, before, random)
         check(stream.entries, model, random)
-        parts, stream = stream.chunk_parts() if kept > 0.5 else stream.image_parts(), Stream()
+        parts, stream = stream.packed_parts() if kept > 0.5 else stream.image_parts(), Stream()
         for part in parts:
             stream.take_packed_part(msgpack.unpackb(msgpack.packb(part)))
         check(stream.entries, model, random)

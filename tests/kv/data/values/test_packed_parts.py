@@ -7,7 +7,6 @@ from typing import Any
 import msgpack
 import pytest
 
-from rafter_kv.data.state.key_frames import chunked_parts
 from rafter_kv.data.values.collection import PART_BYTES
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.hash_value import HashValue
@@ -22,7 +21,7 @@ KINDS = [HashValue, SetValue, SortedSet, ListValue, Stream]
 
 def reloaded(value: Any) -> Any:
     other = type(value)()
-    for part in map(msgpack.packb, chunked_parts(value, has_stream_chunks=True)):
+    for part in map(msgpack.packb, value.packed_parts()):
         assert len(part) < 3 * PART_BYTES
         other.take_packed_part(msgpack.unpackb(part))
     assert other.size_bytes == value.size_bytes
