@@ -167,23 +167,24 @@ def test_a_program_that_is_cut_off_learns_what_it_missed(
         assert {int(each.ask("read")) for each in programs} == {total}
 
 
-def test_a_rolling_upgrade_from_a_version_without_catalogs_keeps_serving(tmp_path: Path) -> None:
-    old = packages_of(RELEASES[2], tmp_path / "old")
-    with running(tmp_path, old) as (programs, _):
+@pytest.mark.parametrize("level", [2, pytest.param(3, marks=pytest.mark.long)])
+def test_data_without_catalogs_or_stamps_serves_after_a_restart_of_all_nodes(
+    tmp_path: Path, level: int
+) -> None:
+    with running(tmp_path, packages_of(RELEASES[level], tmp_path / "old")) as (programs, _):
         totals = [program.ask("1") for program in programs]
-        assert not [*tmp_path.glob("*/catalog")]
-        for upgraded in programs:
-            upgraded.stop()
-            totals += [program.ask("1") for program in programs if program is not upgraded]
-            upgraded.start()
-            totals.append(upgraded.ask("1"))
-        assert [*map(int, totals)] == [*range(1, 13)]
+        for program in programs:
+            program.stop()
+        for program in programs:
+            program.start()
+        totals += [program.ask("1") for program in programs]
+        assert [*map(int, totals)] == [*range(1, 7)]
         assert len([*tmp_path.glob("*/catalog")]) == NODES
 
 
 @pytest.mark.long
-def test_a_rolling_upgrade_from_a_version_without_stamps_keeps_serving(tmp_path: Path) -> None:
-    with running(tmp_path, packages_of("b84c94de", tmp_path / "old")) as (programs, _):
+def test_a_rolling_upgrade_from_0_8_0_keeps_serving(tmp_path: Path) -> None:
+    with running(tmp_path, packages_of(RELEASES[7], tmp_path / "old")) as (programs, _):
         totals = [program.ask("1") for program in programs]
         for upgraded in programs:
             upgraded.stop()
