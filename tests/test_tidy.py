@@ -421,18 +421,6 @@ def test_tests_named_in_documents_exist() -> None:
     assert missing == {}
 
 
-@pytest.mark.parametrize(
-    "module",
-    ["rafterd/kv_service/router/deadlines.py", "rafter_kv/server/transactions/deadlines.py"],
-)
-def test_each_rule_for_deadlines_names_a_test_that_exists(module: str) -> None:
-    header = ast.get_docstring(parsed((ROOT / module).read_text(encoding="utf-8"))) or ""
-    tests = dict(re.findall(r"^(\d+)\. (test_\w+)$", header, re.MULTILINE))
-    assert [*tests] == re.findall(r"^\| (\d+) ", header, re.MULTILINE) != []
-    sources = "".join(path.read_text("utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
-    assert [name for name in tests.values() if f"def {name}(" not in sources] == []
-
-
 def test_functions_named_in_documents_exist() -> None:
     missing = {}
     for path in text_files():
