@@ -14,9 +14,9 @@ from rafter_core.log_event import LogEvent
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import (
-    BEHIND_SCRIPT,
     TOGETHER,
     TOO_LATE,
+    TRY_AGAIN,
     Ending,
     FinishStep,
     MigrateStep,
@@ -288,7 +288,7 @@ class Driver:
                 return False
             self._steps.wait(commit.decide([]))
         except StepError as error:
-            if error.line in (TOO_LATE, BEHIND_SCRIPT) and not export.has_begun_rest:
+            if error.line in (TOO_LATE, TRY_AGAIN) and not export.has_begun_rest:
                 return False
             raise
         finally:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafter_kv.data.machine.steps import BEHIND_SCRIPT, DECIDE, FINISH, HELD, HOLD, TOO_LATE
+from rafter_kv.data.machine.steps import DECIDE, FINISH, HELD, HOLD, TOO_LATE, TRY_AGAIN
 from rafter_kv.data.script_requests import CALL, CLOSE, LOCKED_KEYS_MAX, LOST, OPEN
 from rafter_kv.server.transactions.participants import LockSet
 from tests.kv.server.transactions.kit import connected, script
@@ -27,7 +27,7 @@ def test_after_a_conflict_it_waits_for_its_groups_in_ascending_order() -> None:
         assert asked == [(group, may_wait) for may_wait in (b"0", b"1") for group in groups]
 
 
-@pytest.mark.parametrize("refusal", [TOO_LATE, BEHIND_SCRIPT, LOST])
+@pytest.mark.parametrize("refusal", [TOO_LATE, TRY_AGAIN, LOST])
 def test_a_refused_open_is_closed_since_a_copy_may_lock_the_keys(refusal: str) -> None:
     with connected() as client:
         client.lanes.refusals[OPEN] = [refusal]
