@@ -251,8 +251,8 @@ class Cluster:
     def start(self, packages: Path | None = None, seconds: float = START_SECONDS) -> None:
         """Start all nodes and wait until each is ready and knows that all commands are allowed.
 
-        Groups lead before the cluster has its feature level; a node that a test kills in between
-        would keep it from all that is above level 0. `packages` is as for `Node.start`.
+        On older data, nodes are ready at the lowest feature level, and the highest needs them all.
+        `packages` is as for `Node.start`.
         """
         level = FEATURE_LEVEL
         if packages is not None:

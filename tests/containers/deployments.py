@@ -104,7 +104,7 @@ def test_pods_start_together_and_resolve_before_they_are_ready() -> None:
 
 
 @pytest.mark.parametrize("value", ["null", "false", "true"])
-def test_an_upgrade_is_held_by_the_variable_that_older_images_ignore(value: str) -> None:
+def test_an_upgrade_is_held_by_a_variable(value: str) -> None:
     objects = render(*REQUIRED, f"holdUpgrade={value}")
     (container,) = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]["containers"]
     found = {each["name"]: each["value"] for each in container["env"] if "HOLD" in each["name"]}

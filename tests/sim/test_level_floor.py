@@ -13,7 +13,7 @@ from rafterd.cluster_map.records import RaiseLevel
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.routing.requests import Request
-from tests.sim.scripted import ask, bring_back, let_pass, scripted, send
+from tests.sim.scripted import ask, bring_back, hold_at, let_pass, scripted, send
 from tests.sim.simulation import Cluster
 
 OLD_LEVEL = 4
@@ -93,7 +93,7 @@ def test_an_upgraded_node_takes_the_map_from_an_older_leader_that_holds_it(monke
 
 
 def test_a_new_cluster_that_holds_the_upgrade_serves_at_the_minimum(monkeypatch):
-    monkeypatch.setattr("tests.sim.simulation.FEATURE_LEVEL", FEATURE_LEVEL_MIN)
+    hold_at(monkeypatch, FEATURE_LEVEL_MIN)
     with scripted(settings={"cluster.hold_upgrade": True}) as cluster:
         assert ask(cluster, 2, "BF.ADD filter a") == ["1"]
         assert cluster._levels() == {FEATURE_LEVEL_MIN}

@@ -1,9 +1,8 @@
-"""What the leaders and coordinators of interactive commits send each other at level 6."""
+"""What the leaders and coordinators of interactive commits send each other, as in 0.8.0."""
 
 import pytest
 
 from rafter_kv.data.script_requests import CALL, EXECUTE
-from rafter_transport.registry import Registry
 from rafterd.multiraft.routing.reply_sender import ReplySender
 from tests.sim.scripted import ask, hold_at, scripted
 
@@ -11,10 +10,7 @@ SCRIPT = "EVAL redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2]) 2 a b"
 
 
 @pytest.mark.interpreted
-@pytest.mark.parametrize(("supported", "writes", "fields"), [(6, 1, 3), (7, 2, 5)])
-def test_only_a_node_that_supports_level_7_gets_detailed_reports(
-    supported, writes, fields, monkeypatch
-):
+def test_reports_keep_the_form_of_the_last_release(monkeypatch):
     calls, executions, write = set(), set(), ReplySender.write
 
     def record(sender, request, reply):
@@ -26,12 +22,11 @@ def test_only_a_node_that_supports_level_7_gets_detailed_reports(
                 executions.update((len(header), len(row)) for row in report[2])
         write(sender, request, reply)
 
-    hold_at(monkeypatch, 6)
+    hold_at(monkeypatch, 7)
     monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _, at: at == "scripts.relocate")
-    monkeypatch.setattr(Registry, "feature_level_of", lambda _registry, _node: supported)
     with scripted(groups=2, settings={"cluster.hold_upgrade": True}) as cluster:
         monkeypatch.setattr(ReplySender, "write", record)
         for node in cluster.nodes:
             assert ask(cluster, node, SCRIPT) == ["None"]
-    assert calls - {(6, 0)} == {(6, writes)}
-    assert executions == {(5, fields)}
+    assert calls - {(6, 0)} == {(6, 2)}
+    assert executions == {(5, 5)}

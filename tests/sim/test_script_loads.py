@@ -1,9 +1,9 @@
-"""Bulk loads of scripts in several groups, with the feature level held at 6."""
+"""Bulk loads of scripts in several groups."""
 
 import pytest
 
 from tests.sim.load import SCRIPT, Application, charge_for_scripts, script
-from tests.sim.scripted import ask, hold_at, let_pass, scripted
+from tests.sim.scripted import ask, let_pass, scripted
 
 ACROSS = b"done", b"a", b"b"
 
@@ -11,8 +11,7 @@ ACROSS = b"done", b"a", b"b"
 @pytest.fixture
 def cluster(monkeypatch):
     charge_for_scripts(monkeypatch)
-    hold_at(monkeypatch, 6)
-    with scripted(groups=2, seed=2, settings={"cluster.hold_upgrade": True}) as running:
+    with scripted(groups=2, seed=2) as running:
         yield running
 
 

@@ -99,7 +99,6 @@ spec:
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: pods}
             {{- if .Values.holdUpgrade }}
-            # An image of 0.6.0 ignores this variable, but would refuse the one from `config`.
             - {name: RAFTERD_HOLD_UPGRADE, value: "true"}
             {{- end }}
             - name: RAFTERD_CLIENT__REQUIREPASS

@@ -99,7 +99,7 @@ def test_a_burst_between_two_runs_needs_no_full_copy_unless_it_exceeds_the_bound
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
+def test_an_archive_of_version_0_3_0_is_continued_after_the_upgrade(
     tmp_path: Path,
 ) -> None:
     (folder := tmp_path / "archive").mkdir()
@@ -118,9 +118,6 @@ def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
                 cwd=old,
                 check=True,
             )
-            client.incr("count")
-            done = cli(cluster, "archive", "--once", str(folder))
-            assert (done.returncode, b"without a lease" in done.stderr) == (0, True)
         node.kill()
         cluster.start()
         with closing(connect(node.client_port)) as client:
@@ -131,7 +128,7 @@ def test_an_archive_of_version_0_3_0_is_continued_before_and_after_the_upgrade(
             for count, point_ms in enumerate(points, 1):
                 cli(cluster, "restore", str(folder), "--replace", "--to", str(point_ms / 1000))
                 assert client.get("count") == b"%d" % count
-            assert count == 3
+            assert count == 2
     finally:
         cluster.stop()
 

@@ -2,8 +2,7 @@
 
 import json
 from collections.abc import Iterator
-from functools import partial
-from itertools import count, product
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +11,8 @@ import redis
 
 from tests.cluster.backups import Archive, cli
 from tests.cluster.kit import Cluster, running_cluster
-from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.resharding import reshard_state
-from tests.cluster.status import cli_passes
-from tests.cluster.workload import PATIENT, connect
+from tests.cluster.workload import connect
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
@@ -310,40 +307,3 @@ def test_all_documents_keep_one_value_while_slots_move(tmp_path: Path) -> None:
             assert call(client, way, "JSON.MGET", *KEYS, "$.*") == expected
         assert (reshard_state(client)[b"active_groups"], number > 0) == (3, True)
         assert texts(client, ["long"]) == [LONG.encode()]
-
-
-def is_moved_to(cluster: Cluster, node: int) -> bool:
-    return cli_passes(cluster, "leader", "move", "1", str(node)) and cluster.leader_of(1) == node
-
-
-def test_documents_are_refused_until_the_last_node_is_upgraded(client: Any, tmp_path: Path) -> None:
-    client.execute_command("JSON.SET", "a", "$", "[1]")
-    commands = ("JSON.SET", "a", "$", 1), ("JSON.GET", "a")
-    restore = ("RESTORE", "b", 0, client.dump("a"))
-    old = packages_of(RELEASES[4], tmp_path / "old")
-    mixed = Cluster(tmp_path, 2, groups=1, extra={**PATIENT, "raft": 'first_leader = "none"'})
-    try:
-        mixed[1].start()
-        mixed[2].start(packages=old)
-        for node in mixed:
-            node.wait_ready()
-        wait_for(lambda: mixed[1].has_all_commands(4), "the level is that of the release")
-        with connect(mixed[1].client_port, seconds=60) as early:
-            # A script runs at the leader, so its error is that of the leader's version.
-            for leader, of_restore in (1, "syntax error"), (2, "Bad data format"):
-                wait_for(partial(is_moved_to, mixed, leader), f"node {leader} leads", 60)
-                for words, way in product((*commands, restore), WAYS):
-                    in_script = of_restore if words is restore else "Unknown Redis command"
-                    error = in_script if way == "script" else "feature level"
-                    with pytest.raises(redis.ResponseError, match=error):
-                        call(early, way, *words)
-            assert (early.module_list(), early.dbsize()) == ([], 0)
-            assert mixed[2].terminate() == 0
-            mixed[2].start()
-            wait_for(early.module_list, "the module is reported", 60)
-            wait_for(lambda: cli_passes(mixed, "health"), "the group has a leader", 60)
-            early.execute_command(*restore)
-            assert early.execute_command("JSON.ARRAPPEND", "b", "$", 2) == [2]
-            wait_for(lambda: cli_passes(mixed, "check"), "the replicas agree", 60)
-    finally:
-        mixed.stop()

@@ -50,18 +50,3 @@ def test_a_latecomer_joins_a_cluster_that_has_changed_meanwhile(
     cli_json(cluster, "replicas", "3")
     wait_for(lambda: cli(cluster, "health").returncode == 0, "all groups are complete", 60)
     assert [each["members"] for each in cli_json(cluster, "status")["groups"]] == [[1, 2, 3]] * 2
-
-
-@pytest.mark.long
-def test_an_older_latecomer_is_refused_until_it_is_upgraded(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    late = cluster[3]
-    late.start(packages=packages_of(RELEASES[5], tmp_path / "old"))
-    wait_for(lambda: "a version of rafter that is too old" in late.log(), "it is told why", 90)
-    assert not late.is_ready()
-    assert late.terminate() == 0
-    late.start()
-    late.wait_ready()
-    with redis.Redis(HOST, late.client_port) as client:
-        assert client.hget("a", "field") == b"value"

@@ -1,14 +1,12 @@
 """SLOWLOG and commandstats blame the command that worked, at whichever node its client is."""
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 from redis import Redis
 
 from tests.cluster.kit import Cluster
-from tests.cluster.releases import RELEASES, packages_of
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
@@ -91,20 +89,3 @@ def test_a_command_counts_although_its_client_has_gone(
         wait_for(lambda: any(x["cmd"] == "eval" for x in clients[2].client_list()), "it runs")
         clients[2].client_kill_filter(_id=number)
     wait_for(lambda: "cmdstat_eval" in clients[2].info("commandstats"), "the script is counted")
-
-
-def test_beside_an_older_node_latency_stands_in(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 2, shards=1, groups=4)
-    try:
-        cluster[1].start(packages=packages_of(RELEASES[6], tmp_path / "old"))
-        cluster[2].start()
-        for node in cluster:
-            wait_for(lambda node=node: node.has_all_commands(6), "level 6", 60)  # type: ignore[misc]
-            node.wait_ready()
-            with Redis("127.0.0.1", node.client_port, client_name="timed") as client:
-                client.config_set("slowlog-log-slower-than", 0)
-                for key in "abcd":
-                    client.incr(key)
-                assert [each > 0 for each in logged(client, "INCRBY")] == [True] * 4
-    finally:
-        cluster.stop()

@@ -44,14 +44,8 @@ def test_a_cluster_of_level_1_keeps_its_eight_groups_until_it_is_resharded(tmp_p
             node.wait_ready()
         wait_for(lambda: cluster[1].metric("rafter_feature_level"), "all nodes are in the map")
         fill(cluster[1])
-        lose(cluster, 3)
-        cluster[3].start()  # it has to ask nodes of the old version
-        wait_until_replaced(cluster, 3)
-        for node in cluster[2], cluster[1]:
-            node.terminate()
-            node.start()
-            node.wait_ready()
-        wait_for(cluster[1].has_all_commands, "the level is raised")
+        cluster.stop()
+        cluster.start()
         found = status(cluster)
         assert (found["sharding"], len(found["groups"])) == ("founded", 8)
         with Workload([node.client_port for node in cluster], 3, rest_seconds=0.05) as workload:
@@ -61,11 +55,12 @@ def test_a_cluster_of_level_1_keeps_its_eight_groups_until_it_is_resharded(tmp_p
         assert sorted(leaders) == [1, 2, 3]
 
         lose(cluster, 2)
-        cluster.stop()
-        cluster[2].start()  # it has nobody to ask yet
-        wait_for(cluster[2].accepts_clients, "it has started alone")
-        cluster[1].start()
-        cluster[3].start()
+        cluster[2].start()
+        wait_for(lambda: "same cluster.name, cluster.groups" in cluster[2].log(), "it is refused")
+        assert not cluster[2].is_ready()
+        cluster[2].terminate()
+        shutil.rmtree(cluster[2].data_directory)
+        cluster[2].start({"RAFTERD_CLUSTER__GROUPS": "8"})
         wait_until_replaced(cluster, 2)
         assert missing_writes(cluster[2].client_port, KEYS | workload.acknowledged()) == []
     finally:

@@ -55,4 +55,6 @@ if __name__ == "__main__":
     source = str(sys.modules[KeyValueMachine.__module__].__file__)
     assert source.startswith(os.environ["PYTHONPATH"]), "PYTHONPATH must name the old version"
     log, old_level, data = pickle.load(sys.stdin.buffer)
-    pickle.dump((replay(log, old_level), load(data)), sys.stdout.buffer)
+    replayed = replay(log, old_level)
+    # Only a release that can run beside this version has to load its snapshots.
+    pickle.dump((replayed, load(data or replayed[2])), sys.stdout.buffer)

@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_core.features import BLOOM_LEVEL, FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafterd.config.describe import to_toml
 from rafterd.config.loading import load_config
 from tests.cluster.backups import Archive, cli, content, fill
 from tests.cluster.growing import join
-from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import INSTALLED, RELEASES, level_of, packages_of
 from tests.cluster.resharding import cli_json, reshard
 from tests.cluster.workload import PATIENT, Workload, connect, missing_writes
@@ -33,9 +33,7 @@ TAKEN = "rafter_snapshots_taken_total"
 
 
 @contextmanager
-def held(
-    directory: Path, nodes: int, packages: Path | None = None, level: int = PREVIOUS
-) -> Iterator[Cluster]:
+def held(directory: Path, nodes: int, packages: Path | None = None) -> Iterator[Cluster]:
     """Found a cluster below the newest level: with the variable, or with an older release."""
     extra = PATIENT | {"snapshot": "log_bytes = 200000"}
     cluster = Cluster(directory, nodes, groups=2, shards_of_node={1: 2}, extra=extra)
@@ -44,20 +42,10 @@ def held(
             node.start({} if packages else HOLD, packages)
         for node in cluster:
             node.wait_ready(SECONDS)
-        wait_for(lambda: levels(cluster) == {level}, "the cluster has its level")
+        wait_for(lambda: levels(cluster) == {PREVIOUS}, "the cluster has its level")
         yield cluster
     finally:
         cluster.stop()
-
-
-@contextmanager
-def held_below_filters(directory: Path) -> Iterator[Cluster]:
-    """Upgrade a node, and hold it at a level that lacks commands and a type. The newest may not."""
-    level = BLOOM_LEVEL - 1
-    with held(directory, 1, packages_of(RELEASES[level], directory / "old"), level) as cluster:
-        restart(cluster[1])
-        wait_for(lambda: cluster[1].metric("rafter_upgrade_held") == 1, "the level is held")
-        yield cluster
 
 
 def levels(cluster: Cluster) -> set[float]:
@@ -117,34 +105,22 @@ def test_nodes_that_are_replaced_or_added_without_the_setting_end_no_hold(tmp_pa
         assert levels(cluster) == {FEATURE_LEVEL}
 
 
-def test_a_held_cluster_takes_newer_commands_and_data_once_finalized(tmp_path: Path) -> None:
-    newer = ["RAFTER.TOP 0", "ACL SETUSER u +rafter.top", "ACL SETUSER u (-RAFTER.FINALIZE)"]
-    newer += ["BF.ADD other a", "EVAL return(redis.call('BF.ADD',KEYS[1],'a')) 1 other"]
-    backup, export = tmp_path / "newer.backup", tmp_path / "newer.rdb"
-    with running_cluster(tmp_path / "newer", 1) as cluster, client_of(cluster[1]) as client:
-        client.bf().add("filter", "a")
-        payload = client.dump("filter")
-        cli_json(cluster, "backup", backup)
-        cli_json(cluster, "export", export)
-    with held_below_filters(tmp_path / "held") as cluster, client_of(cluster[1]) as client:
-        for line in newer:
-            with pytest.raises(redis.ResponseError, match=f"is held until you run {ADVICE}"):
-                client.execute_command(*line.split())
-        client.execute_command("ACL", "SETUSER", "u", "+BF.ADD", "+@bloom")  # as in 0.6.0
-        with pytest.raises(redis.ResponseError, match="Unknown"):
-            client.eval("return redis.call('RAFTER.FINALIZE')", 0)
-        with pytest.raises(redis.ResponseError, match=ADVICE):
-            client.restore("filter", 0, payload)
-        for command, source in (("restore", backup), ("import", export)):
-            done = cli(cluster, command, str(source))
-            assert done.returncode == 1
-            assert ADVICE.encode() in done.stderr
-        assert client.dbsize() == 0
-        cli_json(cluster, "upgrade", "finalize")
-        cli_json(cluster, "restore", backup)
-        assert client.bf().exists("filter", "a")
-        for line in newer:
-            client.execute_command(*line.split())
+@pytest.mark.long
+def test_one_upgraded_node_ends_a_hold_below_the_lowest_level(tmp_path: Path) -> None:
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
+    cluster = Cluster(tmp_path, 3, groups=1)
+    try:
+        for node in cluster:
+            node.start(HOLD, old)
+        for node in cluster:
+            node.wait_ready(SECONDS)
+        wait_for(lambda: levels(cluster) == {FEATURE_LEVEL_MIN - 1}, "the release holds its level")
+        restart(cluster[3])
+        wait_for(lambda: levels(cluster) == {FEATURE_LEVEL_MIN}, "all nodes have the level")
+        with client_of(cluster[3]) as client:
+            assert client.bf().add("filter", "a")
+    finally:
+        cluster.stop()
 
 
 def test_the_previous_release_accepts_the_sample_and_the_shown_defaults(tmp_path: Path) -> None:

@@ -1,10 +1,11 @@
-"""Cross-group reads whose groups are led by release 0.5 and by this version."""
+"""Cross-group reads whose groups are led by the last release and by this version."""
 
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from rafter_core.features import RELEASED_LEVEL
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.workload import connect
@@ -49,14 +50,11 @@ def test_reads_see_whole_transactions_throughout_an_upgrade(tmp_path: Path) -> N
     cluster = Cluster(tmp_path, 2, shards=1, groups=2)
     old, new = cluster
     try:
-        old.start(packages=packages_of(RELEASES[5], tmp_path / "old"))
+        old.start(packages=packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old"))
         new.start()
         old.wait_ready()
         new.wait_ready()
         wait_for(lambda: {*map(cluster.leader_of, (1, 2))} == {1, 2}, "each leads a group", 60)
-        for node in cluster:
-            with connect(node.client_port, seconds=60) as client:
-                wait_for(client.module_list, "the level has risen")
         check_reads(cluster)
         old.kill()
         old.start()

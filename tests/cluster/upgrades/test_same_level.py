@@ -1,4 +1,4 @@
-"""The last release has this version's feature level, so a node can change between them at will."""
+"""At the level of the last release, a node can change between that and this version at will."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from bench.instructions import scripts
-from rafter_core.features import FEATURE_LEVEL
+from rafter_core.features import RELEASED_LEVEL
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.status import assert_replicas_agree, cli_passes
 from tests.cluster.workload import PATIENT, Workload, connect, missing_writes
 from tests.support.waiting import wait_for
 
+HOLD = {"RAFTERD_HOLD_UPGRADE": "true"}
 JOBS = 150
 LIMITED = [b"limit:%d" % number for number in range(20)]
 
@@ -47,15 +48,16 @@ class Application:
 def restart(cluster: Cluster, node: Node, packages: Path | None) -> None:
     assert cli_passes(cluster, "node", "wait-safe-to-stop", str(node.node))
     assert node.terminate() == 0
-    node.start(packages=packages)
+    node.start(HOLD, packages)
     node.wait_ready()
 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(FEATURE_LEVEL not in RELEASES, reason="this version has a new feature level")
-def test_a_cluster_is_upgraded_and_taken_back_under_load_without_a_hold(tmp_path: Path) -> None:
-    old = packages_of(RELEASES[FEATURE_LEVEL], tmp_path / "old")
+def test_a_cluster_is_upgraded_and_taken_back_while_each_version_runs_scripts(
+    tmp_path: Path,
+) -> None:
+    old = packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old")
     extra = PATIENT | {"snapshot": "log_bytes = 262144"}
     cluster, application = Cluster(tmp_path / "cluster", 3, groups=1, extra=extra), Application()
     try:

@@ -1,10 +1,9 @@
-"""A rolling upgrade from the last version that knows only strings, with that version's own code."""
+"""Upgrades from old versions, which cannot run beside this one, and the data that they stored."""
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -12,22 +11,18 @@ from pathlib import Path
 import pytest
 import redis
 
-from rafter_core.features import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafter_kv.data.commands.declare import LEVEL_0_COMMANDS
-from tests.cluster.filling import SNAPSHOT_OPTIONS, fill
-from tests.cluster.growing import join, settled
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import (
-    INSTALLED,
     LEVEL_0_COMMIT,
+    RELEASES,
     level_of,
     packages_of,
     with_data_of,
 )
-from tests.cluster.workload import Workload, connect, missing_writes
+from tests.cluster.workload import connect, missing_writes
 from tests.support.waiting import wait_for
-
-GROUPS = 3
 
 
 @pytest.fixture(scope="module")
@@ -56,73 +51,37 @@ def hash_set(node: Node) -> object:
         client.close()
 
 
-def are_logs_cut(*nodes: Node) -> bool:
-    """Write the same keys again, and tell whether these nodes have cut the logs of all groups."""
-    fill(nodes[0].client_port, 150, 1000)
-    return all(node.metric("rafter_snapshots_taken_total") >= 3 * GROUPS for node in nodes)
-
-
 @pytest.mark.long
-def test_the_level_is_raised_when_the_last_of_three_old_nodes_is_upgraded_under_load(
-    tmp_path: Path, old_version: Path
+@pytest.mark.parametrize("commit", [LEVEL_0_COMMIT, RELEASES[6]], ids=["preview", "0.6.0"])
+def test_a_majority_serves_the_data_of_old_nodes_and_tells_the_last_one_what_to_do(
+    tmp_path: Path, commit: str
 ) -> None:
-    cluster = Cluster(tmp_path, 3, shards=2, groups=GROUPS, extra=SNAPSHOT_OPTIONS)
-    before_upgrade = tmp_path / "before-upgrade"
+    old, cluster = packages_of(commit, tmp_path / "old"), Cluster(tmp_path, 3, groups=3)
+    first, second, last = cluster
+    written = {f"key {number}": "1" for number in range(20)}
     try:
         for node in cluster:
-            node.start(packages=old_version)
+            node.start(packages=old)
         for node in cluster:
             node.wait_ready()
-            assert "rafter_feature_level" not in node.http("/metrics")[1], "it is an old one"
-        ports = [node.client_port for node in cluster]
-        with Workload(ports, writers=3, rest_seconds=0.005) as workload:
-            for node in cluster:
-                count = workload.acknowledged_count
-                wait_for(lambda count=count: workload.has_more_than(count + 50), "writes")  # type: ignore[misc]
-                upgraded = [other for other in cluster if other.node < node.node]
-                assert [level_of(other) for other in upgraded] == [0] * len(upgraded)
-                refusal = "'hset' needs feature level 1, the cluster is at 0: upgrade and start all"
-                assert all(refusal in str(hash_set(other)) for other in upgraded)
-                assert node.terminate() == 0
-                if node is cluster[3]:
-                    # An old node is brought up to date by new ones, from their snapshots.
-                    wait_for(lambda: are_logs_cut(cluster[1], cluster[2]), "the logs are cut")
-                    node.start(packages=old_version)
-                    node.wait_ready()
-                    wait_for(lambda: node.metric(INSTALLED) > 0, "a snapshot is installed")  # noqa: B023
-                    assert node.terminate() == 0
-                    shutil.copytree(node.data_directory, before_upgrade)
-                node.start()
-                node.wait_ready()
-            for node in cluster:
-                assert hash_set(node) == 1, "no client is refused any more"
-                assert level_of(node) == FEATURE_LEVEL
-            join(cluster, tmp_path)
-            wait_for(lambda: settled(cluster, 1, 2, 3, 4), "a fourth node has its share", 60.0)
-            count = workload.acknowledged_count
-            wait_for(lambda: workload.has_more_than(count + 50), "writes")
-        written = workload.acknowledged()
-        for node in cluster:
-            assert missing_writes(node.client_port, written) == []
-
-        # The way back is closed: with what it had before, an old node is told why.
-        last = cluster[3]
-        assert last.terminate() == 0
-        kept = last.data_directory.rename(tmp_path / "kept")
-        before_upgrade.rename(last.data_directory)
-        last.start(packages=old_version)
-        reason = "node 3 runs a version of rafter that is too old: it knows feature level 0"
-        wait_for(lambda: f'reason="{reason}' in cluster[1].log(), "node 1 refuses it")
+        with connect(first.client_port) as client:
+            assert all(client.set(key, value) for key, value in written.items())
+        for node in first, second:
+            assert node.terminate() == 0
+        first.start()
+        reason = "node 3 runs rafter 0.6.0 or earlier, which cannot work with node 1: upgrade all"
+        wait_for(lambda: f'reason="{reason}' in first.log(), "node 1 refuses it")
         wait_for(lambda: f"refused by the peer: {reason}" in last.log(), "node 3 says why")
-        client = connect(cluster[1].client_port)
-        assert client.set("without-3", "1")
-        client.close()
+        assert not first.is_ready()
+        second.start()
+        for node in first, second:
+            node.wait_ready()
+            assert (level_of(node), hash_set(node)) == (FEATURE_LEVEL_MIN, 1)
         last.kill()
-        shutil.rmtree(last.data_directory)
-        kept.rename(last.data_directory)
         last.start()
         last.wait_ready()
-        assert missing_writes(last.client_port, written | {"without-3": "1"}) == []
+        wait_for(last.has_all_commands, "the level rises")
+        assert missing_writes(last.client_port, written) == []
     finally:
         cluster.stop()
 
@@ -146,28 +105,6 @@ def test_a_single_old_node_with_data_has_the_level_from_its_first_start(
             wait_for(lambda: level_of(node) == FEATURE_LEVEL, "the level is raised")
             assert missing_writes(node.client_port, {"string": "1"}) == []
             node.kill()
-    finally:
-        cluster.stop()
-
-
-@pytest.mark.parametrize("follower", [1, 2])
-def test_an_old_node_gets_long_values_whole_from_a_new_one(
-    tmp_path: Path, old_version: Path, follower: int
-) -> None:
-    patient = {"raft": 'first_leader = "none"\nelection_timeout_ticks = 1000'}
-    options = {follower: patient, 3 - follower: {"raft": 'first_leader = "self"'}}
-    cluster = Cluster(tmp_path, 2, groups=1, extra_of_node=options)
-    try:
-        for node, packages in zip(cluster, (old_version, None), strict=True):
-            node.start(packages=packages)
-        for node in cluster:
-            node.wait_ready()
-        assert wait_for(lambda: cluster.leader_of(1), "group 1 has a leader") == 3 - follower
-        value = b"v" * (2 << 20)
-        with connect(cluster[follower].client_port) as client:
-            assert client.set("k", value)
-            assert client.append("k", "x") == len(value) + 1
-            assert client.get("k") == value + b"x"
     finally:
         cluster.stop()
 

@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from rafter_core.features import ENTRY_RULES_LEVEL, FEEDS_LEVEL
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL_MIN, FEEDS_LEVEL, RELEASED_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TOGETHER
@@ -60,7 +60,7 @@ def batches(seed: int, sizes: tuple[int, ...], level: int = 2) -> Iterator[list[
 
 
 @pytest.mark.parametrize("seed", range(scaled(1, 6)))
-def test_both_versions_replay_a_log_alike_and_load_each_others_snapshots(
+def test_both_versions_replay_a_log_alike_and_agree_on_snapshots(
     old_version: Path, level: int, seed: int
 ) -> None:
     written = [*batches(seed, scaled((8, 1100), (8, 140, 5000)), level)]
@@ -76,7 +76,7 @@ def test_both_versions_replay_a_log_alike_and_load_each_others_snapshots(
     replies, state, snapshot = log_replay.replay(log, level)
     output = subprocess.check_output(
         [sys.executable, log_replay.__file__],
-        input=pickle.dumps((log, level, snapshot)),
+        input=pickle.dumps((log, level, snapshot if level >= FEATURE_LEVEL_MIN else None)),
         env={**os.environ, "PYTHONPATH": str(old_version)},
     )
     (old_replies, old_state, old_snapshot), loaded_by_old = pickle.loads(output)
@@ -95,16 +95,13 @@ def write_all_types(node: Node, seed: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(
-    tmp_path: Path, old_version: Path, level: int
-) -> None:
+def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(tmp_path: Path) -> None:
+    old_version = packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old")
     extra = {"storage": "check_interval_seconds = 3", "snapshot": "log_bytes = 262144"}
     cluster = Cluster(tmp_path, 3, groups=1, extra=extra)
     first, _, last = cluster
     try:
-        for node in cluster:
-            node.start(packages=old_version)
-        wait_for(lambda: all(n.metric("rafter_feature_level") == level for n in cluster), "level")
+        cluster.start(old_version)
         write_all_types(first, 0)
         with Workload([node.client_port for node in cluster], 3, rest_seconds=0.01) as workload:
             for node in cluster:
