@@ -177,7 +177,7 @@ class GroupUnsettled(MapRecord, frozen=True, tag="unsettled"):
 
 
 class RebuildReplica(MapRecord, frozen=True, tag="rebuild"):
-    """Report a damaged replica, so that its node gets a new one. Needs feature level 2."""
+    """Report a damaged replica, so that its node gets a new one."""
 
     group: Group
     replica: ReplicaId

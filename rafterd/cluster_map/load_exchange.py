@@ -7,8 +7,7 @@ nothing.
 Rates are smoothed over a few minutes, so that a short peak moves no data. A node that has just
 started underestimates them.
 
-Older versions report no loads, and their groups would seem idle. So loads are ignored until all
-nodes report them.
+Loads are ignored until all nodes have reported theirs: the groups of the others would seem idle.
 """
 
 from __future__ import annotations

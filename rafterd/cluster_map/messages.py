@@ -9,6 +9,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from rafter_core import DecodeError
+from rafter_core.features import FEATURE_LEVEL
 from rafterd.cluster_map.layout import (
     Group,
     GroupReport,
@@ -22,7 +23,6 @@ from rafterd.cluster_map.layout import (
 from rafterd.cluster_map.records import (
     MapState,
     NodeRecord,
-    RaisedLevel,
     Replacement,
     ReplacementProgress,
 )
@@ -49,23 +49,18 @@ class Publication(MapRecord, frozen=True, tag="map"):
     nodes: Annotated[list[NodeRecord], Meta(max_length=NODES_MAX)]
     # msgspec copies the default.
     replacements: Annotated[list[Replacement], Meta(max_length=NODES_MAX)] = []  # noqa: RUF012
-    feature_level: RaisedLevel = 0
+    feature_level: Annotated[int, Meta(ge=0, le=FEATURE_LEVEL)] = 0
     layout: LayoutRecord = LayoutRecord()
     sharding: Sharding = NEVER_RESHARDED
     settings: Settings = NO_SETTINGS
 
     def to_wire(self) -> object:
-        """Return the item to post. At level 0 it has the form that old versions know."""
-        fields = ["map", self.version, self.nodes, self.replacements]
-        if self.feature_level:
-            fields.append(self.feature_level)
-        if self.layout != LayoutRecord() or self.sharding.version or self.settings.version:
-            fields.append(self.layout)
-        if self.sharding.version or self.settings.version:
-            fields.append(self.sharding)
-        if self.settings.version:
-            fields.append(self.settings)
-        return fields
+        """Return the item to post, without trailing defaults: 0.8.0 refuses a level of 0."""
+        later = [self.feature_level, self.layout, self.sharding, self.settings]
+        defaults = [0, LayoutRecord(), NEVER_RESHARDED, NO_SETTINGS]
+        while later and later[-1] == defaults.pop():
+            later.pop()
+        return ["map", self.version, self.nodes, self.replacements, *later]
 
 
 class ReplaceRequest(MapRecord, frozen=True, tag="replace"):
@@ -112,7 +107,7 @@ class ShardingQuery(MapRecord, frozen=True, tag="query"):
 
 
 class ReshardRequest(MapRecord, frozen=True, tag="reshard"):
-    """RAFTER.RESHARD, for the leader of the system group. Needs feature level 2.
+    """RAFTER.RESHARD, for the leader of the system group.
 
     A `QueryReply` answers a query that succeeds, and a `ReplaceReply` everything else.
     """

@@ -6,7 +6,6 @@ import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from rafter_core.features import LAYOUT_LEVEL, SHARD_LEADERS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.replica_placement.plan import permit_requests, planned_moves
@@ -97,7 +96,7 @@ class Planner:
         lost = self.presence.lost_nodes(state, present)
         if self.presence.awaits_zone(state):
             return None
-        if state.feature_level < LAYOUT_LEVEL or self._is_settled(state, lost):
+        if self._is_settled(state, lost):
             return None
         if not lost and (state is self._as_founded or _needs_no_plan(state)):
             self._as_founded = state
@@ -199,8 +198,7 @@ def _needs_no_plan(state: MapState) -> bool:
     if any(node != state.groups[group].members[0] for group, node in leaders.items()):
         return False
     shards = shards_of_nodes(state)
-    may_spread = state.feature_level >= SHARD_LEADERS_LEVEL and all(shards.values())
-    return not (may_spread and has_crowded_shard(leaders, shards))
+    return not (all(shards.values()) and has_crowded_shard(leaders, shards))
 
 
 def _count_copying(state: MapState, moving: frozenset[int]) -> int:

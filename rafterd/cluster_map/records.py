@@ -185,7 +185,7 @@ class MapState(NamedTuple):
 class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The encoded form of a snapshot of the map.
 
-    Trailing fields that have their default are left out, since older versions do not know them.
+    Trailing fields that have their default are left out. Replicas compare its checksum.
     """
 
     name: Literal["rafter-map"]

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import MIGRATIONS_LEVEL, WRITE_PACE_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.replica_placement.room import Room
 from rafter_kv.replica_placement.shards import NewGroups
@@ -87,8 +86,6 @@ class Resharder:
         """Return the next command, if any. Call it several times a second with the current map."""
         sharding = state.sharding
         self._waiting = ""
-        if state.feature_level < MIGRATIONS_LEVEL:
-            return None
         self._pace_writes(state)
         if sharding.migration is not None:
             self._migrated_seconds = self.now_seconds()
@@ -167,8 +164,7 @@ class Resharder:
         ]
 
     def _pace_writes(self, state: MapState) -> None:
-        may_pace = state.feature_level >= WRITE_PACE_LEVEL and _can_spread(state)
-        if may_pace and (room := self.room(state)) is not None:
+        if _can_spread(state) and (room := self.room(state)) is not None:
             migration = state.sharding.migration
             self.pace(room, 0 if migration is None else migration.target, self.advisor.is_relieving)
 

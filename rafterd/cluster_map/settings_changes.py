@@ -17,7 +17,7 @@ Document = Annotated[bytes, Meta(max_length=DOCUMENT_BYTES_MAX)]
 
 
 class ChangeSettings(MapRecord, frozen=True, tag="settings"):
-    """Replace the document if it still has `version`. Needs feature level 2."""
+    """Replace the document if it still has `version`."""
 
     version: Uint64
     token: Uint64
@@ -31,7 +31,7 @@ class ChangeSettings(MapRecord, frozen=True, tag="settings"):
 class PatchSettings(MapRecord, frozen=True, tag="settings-patch"):
     """A `ChangeSettings` that keeps the start of the document, as the leader logs it.
 
-    So the renewal of an archiver's lease does not log all users again. Needs feature level 5.
+    So the renewal of an archiver's lease does not log all users again.
     """
 
     version: Uint64

@@ -1,6 +1,6 @@
 """The part of the cluster's map that assigns slots to groups, and the commands that change it.
 
-All of it belongs to feature level 2. Slot tables are stored as `SlotTable.pack` returns them.
+Slot tables are stored as `SlotTable.pack` returns them.
 """
 
 from __future__ import annotations

@@ -140,9 +140,9 @@ class SystemGroup(ReplicaListener):
             for change in founding:
                 self._propose(change)
             return
-        command = self._next_change(state) or self._next_layout_change(
-            state, self._present.present_hellos().keys()
-        )
+        command = self._next_change(state)
+        if command is None and self._has_level:
+            command = self._next_layout_change(state, self._present.present_hellos().keys())
         if command is not None:
             self._propose(command)
         elif self._replica.node.has_ready():

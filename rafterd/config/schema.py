@@ -325,9 +325,9 @@ class ClusterSection(HostCluster, frozen=True):
     pods: Annotated[int, Meta(ge=0, le=NODES_MAX)] = 0
     """Number of hosts `NAME-0`, `NAME-1`, ... that share this configuration. They create, join and
     rejoin their cluster automatically. 0 disables this."""
-    hold_upgrade: Annotated[bool, Variable("RAFTERD_HOLD_UPGRADE"), Since(7)] = False
+    hold_upgrade: Annotated[bool, Variable("RAFTERD_HOLD_UPGRADE")] = False
     """Keep the feature level until `rafter-cli upgrade finalize`, so that you can go back to the
-    previous version. A new cluster starts one level below the highest. Also set by
+    previous release. A new cluster starts at the level of that release. Also set by
     `RAFTERD_HOLD_UPGRADE`."""
 
     @property
@@ -344,7 +344,7 @@ class ClusterSection(HostCluster, frozen=True):
 class OpenCluster(ClusterSection, frozen=True):
     """[cluster] without a number of groups. `groups` is the number that it was founded with.
 
-    That is 1, unless `rafterd.supervisor.bootstrap` finds that an earlier version bootstrapped it.
+    That is 1, unless `rafterd.supervisor.bootstrap` finds the data of a cluster of release 0.1.0.
     """
 
     @property
@@ -423,7 +423,7 @@ class Config(HostConfig, frozen=True):
         return not self.cluster.token and len(self.cluster.initial) <= 1
 
     def with_earlier_groups(self) -> Config:
-        """Return the configuration as earlier versions read it without `cluster.groups`."""
+        """Return the configuration as release 0.1.0 read it without `cluster.groups`."""
         cluster = msgspec.structs.replace(self.cluster, groups=EARLIER_GROUPS)
         return msgspec.structs.replace(self, cluster=cluster)
 

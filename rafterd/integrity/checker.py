@@ -1,7 +1,4 @@
-"""Schedules the checks of the groups that a shard leads, and acts on the verdicts of all leaders.
-
-Its messages need feature level 2.
-"""
+"""Schedules the checks of the groups that a shard leads, and acts on all leaders' verdicts."""
 
 import asyncio
 import logging
@@ -9,7 +6,6 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
-from rafter_core.features import INTEGRITY_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem
 from rafter_transport.payload import PayloadError
@@ -102,7 +98,7 @@ class Checker:
         self._examiner.housekeep()
         self._alarms = {group for group in self._alarms if group in replicas}
         self._counters[Counter.INTEGRITY_ALARMS] = len(self._alarms)
-        if not self._interval_seconds or self._shared.feature_level < INTEGRITY_LEVEL:
+        if not self._interval_seconds:
             return
         self._due_seconds = max(self._due_seconds, now_seconds - 1)
         while replicas and self._due_seconds <= now_seconds:
@@ -122,9 +118,6 @@ class Checker:
         """
         if len(query) != 1:
             raise PayloadError("a check request is malformed")
-        if self._shared.feature_level < INTEGRITY_LEVEL:
-            reply(f"-ERR checks need feature level {INTEGRITY_LEVEL}: upgrade and start all nodes")
-            return
         if query[0]:
             self._verdicts.pop(group, None)
             self._request(group)

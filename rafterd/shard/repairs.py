@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from rafter_core.features import REPAIR_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.quarantine import PastRepair, Quarantine
 from rafter_storage.segment import sequence_of
@@ -37,7 +36,6 @@ NO_MAJORITY = (
     "a repair needs a healthy majority of this group and of group 0: start the nodes that are "
     "down; after permanent quorum loss, run `rafterd recover` on the node with the newest data"
 )
-NOT_UPGRADED = "a repair needs feature level 2: upgrade and start all nodes, or replace this node"
 
 
 @dataclass
@@ -110,7 +108,7 @@ class Repairs:
 
     def poll(self) -> None:
         """Repeat requests until the map has them. Call it several times a second."""
-        if not self._damaged or self._shared.feature_level < REPAIR_LEVEL:
+        if not self._damaged:
             return
         groups = self._unrequested = self._unrequested or [*self._damaged]
         for group in groups[-REQUESTS_PER_POLL:]:
@@ -147,8 +145,6 @@ class Repairs:
     def _advice(self, item: _Damaged) -> str:
         if item.is_over_limit:
             return bad_disk_advice(self._node, self.quarantine.path)
-        if self.places.version and self._shared.feature_level < REPAIR_LEVEL:
-            return NOT_UPGRADED
         return NO_MAJORITY
 
     async def set_aside(self, group: int) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_digest
 
-from rafter_core.features import REPAIR_LEVEL
+from rafter_core.features import FEATURE_LEVEL_MIN
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem, read_exactly, replace_file
 from rafterd.cluster_map.messages import Publication
@@ -67,7 +67,7 @@ class SpareMap:
         """Store the map on another thread, if its nodes, users or level have changed."""
         is_idle = self._writing is None or self._writing.done()
         is_new = self._stored != _essentials(publication)
-        if is_idle and is_new and publication.feature_level >= REPAIR_LEVEL:
+        if is_idle and is_new and publication.feature_level >= FEATURE_LEVEL_MIN:
             self._writing = self._loop.run_in_executor(None, self._store, publication)
 
     def _store(self, publication: Publication) -> None:

@@ -40,7 +40,7 @@ def _spaces(figures: Figures, room: Room) -> dict[int, FreeSpace]:
 
 
 class Advisor:
-    """Call it in shard 0 of the leader, at feature level 2, while no migration is recorded.
+    """Call it in shard 0 of the leader, while no migration is recorded.
 
     Each method returns None while figures are being gathered; call it again within a second.
     """

@@ -9,7 +9,6 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
-from rafter_core.features import SHARED_READS_LEVEL
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.state.databases import Databases
@@ -103,8 +102,7 @@ class Meter:
         crossing = [use for use in uses if len({owners[slot] for slot in use.slots}) > 1]
         self._counters[Counter.KEYED_PER_SECOND] = round(sum(use.load for use in uses))
         self._counters[Counter.CROSS_GROUP_PER_SECOND] = round(sum(use.load for use in crossing))
-        shared = self.shared
-        if shared.shards >= SPREAD_SHARDS_MIN and shared.feature_level >= SHARED_READS_LEVEL:
+        if self.shared.shards >= SPREAD_SHARDS_MIN:
             for at, use in enumerate(uses):
                 if samples[at].is_separable:
                     uses[at] = Use(use.load, False, (use.slots[at % len(use.slots)],))

@@ -60,7 +60,6 @@ class History(msgspec.Struct, frozen=True, array_like=True):
     reason: Annotated[str, Meta(max_length=32)] = ""
     reversals: Annotated[int, Meta(ge=0, le=REVERSALS_MAX)] = 0
     age_seconds: _Amount = 0.0
-    # Nodes below feature level 3 ignore the other fields.
     rounds: _Count = 0
     clock_seconds: _Amount = 0.0
     links: Annotated[tuple[Link, ...], Meta(max_length=LINKS_MAX)] = ()

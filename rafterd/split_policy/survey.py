@@ -1,4 +1,4 @@
-"""Gathers reports from all shards on request, over the ADMIN channel. Needs feature level 2.
+"""Gathers reports from all shards on request, over the ADMIN channel.
 
 The asking side decides when rounds happen. A shard that serves commands without being asked tells
 the leader of the system group so. An idle cluster therefore needs no messages.
@@ -13,7 +13,6 @@ from typing import Final
 
 import msgspec
 
-from rafter_core.features import MIGRATIONS_LEVEL
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.engine.raft_sender import PeerLinks
 from rafterd.multiraft.placement import SYSTEM_GROUP
@@ -110,7 +109,7 @@ class Survey:
             self._unasked_seconds = self.now_seconds() + self.period_seconds
             leader, _ = self.shared.route(SYSTEM_GROUP)
             is_busy = bool(self.meter.take_uses())
-            if is_busy and leader and self.shared.feature_level >= MIGRATIONS_LEVEL:
+            if is_busy and leader:
                 self._send((leader, 0), Busy(0))
 
     def _on_busy(self, _node: int, _shard: int, _message: Busy) -> None:

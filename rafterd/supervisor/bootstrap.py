@@ -1,42 +1,32 @@
 """Keeps an empty node from bootstrapping a cluster other than the one that it belongs to.
 
-If the configuration omits the number of groups, a new cluster has one. Earlier versions had eight,
-and the number is a part of the cluster id. A node with data reads it from its identity. An empty
-node asks its peers; if none answers it starts with one group, and keeps asking until the system
-group holds an election. A sole initial member has no peers to ask: see `Probation`.
+If the configuration omits the number of groups, a new cluster has one. Release 0.1.0 created eight,
+and the number is a part of the cluster id, so a node with data reads it from its identity. Several
+initial members wait for each other: see `rafterd.shard.founding`. For a sole one, see `Probation`.
 """
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
-import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from rafter_core.log_event import LogEvent
-from rafter_storage.data_directory import DataDirectory, shard_directory
+from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
-from rafter_storage.identity import Identity, OtherIdentityError, check_identity
-from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.identity import OtherIdentityError, check_identity
 from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.schema import Config
-from rafterd.config.tls import NodeTls
 from rafterd.counters import Counter
-from rafterd.multiraft.counters import GroupCounter, GroupState
-from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.settings import EARLIER_GROUPS
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.node_identity import identity_from_config
 
 logger = logging.getLogger(f"rafter.{__name__}")
-
-PROBE_SECONDS: Final = 2
-"""How long a probe waits for a peer whose address is known, and the pause between two probes."""
 
 PROBATION_SECONDS: Final = 600.0
 STOOD_DOWN_FILE: Final = "stood-down"
@@ -54,120 +44,6 @@ def with_stored_groups(config: Config) -> Config:
     except StorageError:
         return config  # reported when the directory is opened
     return config
-
-
-def with_initial_groups(config: Config, directory: DataDirectory) -> Config:
-    """Like `with_stored_groups`, but ask the peers if there is no data. Raises TlsError."""
-    if os.path.lexists(directory.identity_path) or not _may_have_earlier_peers(config):
-        return with_stored_groups(config)
-    _, status = os.waitpid(_fork_probe(config, NodeTls(config)), 0)
-    return config if status else config.with_earlier_groups()
-
-
-class BootstrapWatch:
-    """Notices that a node which started with one group belongs to a cluster with eight.
-
-    `is_mistaken` then becomes True: stop the shards, and call `correct_identity`.
-    """
-
-    def __init__(self, config: Config, shared: SharedState, tls: NodeTls) -> None:
-        self._config = config
-        self._shared = shared
-        self._tls = tls
-        self._is_in_doubt = _may_have_earlier_peers(config)
-        self._probe = 0
-        self._next_seconds = time.monotonic() + PROBE_SECONDS
-        self.is_mistaken = False
-
-    def poll(self) -> bool:
-        """Return `is_mistaken`. Never blocks; call it several times a second."""
-        shared = self._shared
-        if shared.get_group(SYSTEM_GROUP, GroupCounter.TERM):
-            self._is_in_doubt = False
-        if self._probe:
-            pid, status = os.waitpid(self._probe, os.WNOHANG)
-            if pid:
-                self._probe, self._next_seconds = 0, time.monotonic() + PROBE_SECONDS
-                self.is_mistaken = self._is_in_doubt and not status
-        elif (
-            self._is_in_doubt
-            and time.monotonic() >= self._next_seconds
-            and shared.get_group(SYSTEM_GROUP, GroupCounter.STATE) == GroupState.SERVING
-        ):
-            self._probe = _fork_probe(self._config, self._tls)
-        return self.is_mistaken
-
-    def close(self) -> None:
-        """End a probe that still runs."""
-        if self._probe:
-            os.kill(self._probe, signal.SIGKILL)
-            os.waitpid(self._probe, 0)
-            self._probe = 0
-
-
-def correct_identity(config: Config, directory: DataDirectory, identity: Identity) -> None:
-    """Assign an unused data directory to the cluster with eight groups; durable on return.
-
-    Raises StorageError, also if its logs hold any entry or vote.
-    """
-    for shard in range(identity.shards):
-        path = shard_directory(directory.path, identity.layout, shard)
-        store = SegmentManager(path, segment_bytes=config.storage.segment_bytes)
-        store.open()
-        is_used = bool(store.groups())
-        store.close()
-        if is_used:
-            raise DataDirectoryError(
-                f"{directory.path} holds a new cluster with one group, but a peer belongs to one "
-                f"with {EARLIER_GROUPS}: to join that, move the directory away and start again"
-            )
-    cluster_id = config.with_earlier_groups().cluster_id
-    try:
-        identity._replace(groups=EARLIER_GROUPS, cluster_id=cluster_id).store(directory)
-    except OSError as error:
-        raise DataDirectoryError(f"cannot write {directory.identity_path}: {error}") from error
-    logger.info(LogEvent("groups learned from peers", groups=EARLIER_GROUPS))
-
-
-def _may_have_earlier_peers(config: Config) -> bool:
-    return config.cluster.is_automatic and len(config.nodes) > 1
-
-
-def _fork_probe(config: Config, tls: NodeTls) -> int:
-    """Start a process that exits with 0 if a peer has eight groups; return its pid.
-
-    The supervisor itself loads no event loop, and starts no thread to resolve names.
-    """
-    pid = os.fork()
-    if pid:
-        return pid
-    try:
-        signal.set_wakeup_fd(-1)
-        gc.disable()  # no object may close its descriptor, whose number is used again
-        os.closerange(3, max(map(int, os.listdir("/proc/self/fd"))) + 1)
-        import asyncio
-
-        from rafter_transport.names import LOOK_UP_SECONDS
-        from rafter_transport.probe import is_in_cluster
-
-        async def ask() -> None:
-            cluster_id, own = config.with_earlier_groups().cluster_id, config.node.id
-            probes = [
-                is_in_cluster(cluster_id, own, node, address, tls.peer, PROBE_SECONDS)
-                for node, address in config.nodes.items()
-                if node != own
-            ]
-            for probe in asyncio.as_completed(probes):
-                if await probe:
-                    os._exit(0)
-
-        signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        signal.alarm(LOOK_UP_SECONDS + 2 * PROBE_SECONDS)
-        asyncio.run(ask())
-    except Exception:
-        logger.exception(LogEvent("peers not asked"))
-    finally:
-        os._exit(1)
 
 
 class Probation:

@@ -6,7 +6,6 @@ for data of a newer version.
 
 from __future__ import annotations
 
-import contextlib
 import gc
 import logging
 import os
@@ -46,10 +45,7 @@ from rafterd.multiraft.declarations import Change
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
 from rafterd.supervisor.bootstrap import (
-    BootstrapWatch,
     Probation,
-    correct_identity,
-    with_initial_groups,
     with_stored_groups,
 )
 from rafterd.supervisor.http_handler import make_http_handler
@@ -117,11 +113,11 @@ def run_node(
         probation = Probation(config, directory)
     except StorageError as error:
         return _refuse(error)
-    status = None
-    while status is None and not probation.has_stood_down:
+    status = EXIT_NEEDS_OPERATOR
+    if not probation.has_stood_down:
         status = _serve(config, directory, probation, reload, show_banner, run_shard)
     directory.release()
-    if status is None or probation.has_stood_down:
+    if probation.has_stood_down:
         logs.print_error(probation.advice)
         return EXIT_NEEDS_OPERATOR
     return status
@@ -134,11 +130,11 @@ def _serve(
     reload: Callable[[], LoadedConfig],
     show_banner: bool,
     run_shard: RunShard | None,
-) -> int | None:
-    """Run the node on its locked directory. Return its exit code, or None to start it again."""
+) -> int:
+    """Run the node on its locked directory. Return its exit code."""
     notifier = Notifier(os.environ)
     try:
-        config = with_initial_groups(config, directory)
+        config = with_stored_groups(config)
         identity = _load_identity(config, directory)
         is_restart = identity.shards > 0
         ports = listening_ports(config)
@@ -177,23 +173,19 @@ def _serve(
     )
     supervisor.serve_http(http_listener, make_http_handler(config, shared, supervisor))
     _log_start(config)
-    watch = BootstrapWatch(config, shared, tls)
 
     def poll() -> bool:
         take_reset(directory.path, shared)
         return probation.poll(shared)
 
-    status = _run(supervisor, watch, poll)
-    if probation.has_stood_down:
-        return EXIT_NEEDS_OPERATOR
-    if not watch.is_mistaken:
+    # Garbage collections write to every object that they visit. Frozen objects are skipped, so the
+    # shards keep sharing their pages with the supervisor.
+    gc.collect()
+    gc.freeze()
+    status = supervisor.run(poll)
+    if not probation.has_stood_down:
         logger.info(LogEvent("node stopped", status=status))
-        return status
-    try:
-        correct_identity(config, directory, identity)
-    except StorageError as error:
-        return _refuse(error)
-    return None
+    return status
 
 
 def _log_start(config: Config) -> None:
@@ -208,15 +200,6 @@ def _log_start(config: Config) -> None:
             data_dir=config.node.data_dir,
         )
     )
-
-
-def _run(supervisor: Supervisor, watch: BootstrapWatch, must_end: Callable[[], bool]) -> int:
-    # Garbage collections write to every object that they visit. Frozen objects are skipped, so the
-    # shards keep sharing their pages with the supervisor.
-    gc.collect()
-    gc.freeze()
-    with contextlib.closing(watch):
-        return supervisor.run(lambda: watch.poll() or must_end())
 
 
 def _load_identity(config: Config, directory: DataDirectory) -> Identity:

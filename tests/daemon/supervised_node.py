@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 
 from rafter_core.entries import HardState
+from rafter_core.features import FEATURE_LEVEL
 from rafter_storage.group_state import GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafter_transport.ring_pair import RingEnd, ShardEnd
@@ -91,6 +92,7 @@ class Shard:
 
     def run(self) -> int:
         boot = self.boot
+        boot.shared.set_feature_level(FEATURE_LEVEL)
         boot.shared.set_counter(boot.shard, Counter.PID, os.getpid())
         serve_groups(boot)
         send_control(boot.control, "serving")

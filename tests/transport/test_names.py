@@ -7,7 +7,6 @@ import threading
 import pytest
 
 from rafter_transport.names import Resolver
-from rafter_transport.probe import is_in_cluster
 from tests.support.name_server import SlowNames
 from tests.support.waiting import until
 from tests.transport.support import DEADLINE_SECONDS, QUICK, Peer, addresses, make_hello, run
@@ -27,8 +26,6 @@ def test_a_look_up_does_not_use_up_the_time_for_connecting(
         named = nodes | {2: ("two.test", nodes[2][1])}
         limits = QUICK._replace(connect_seconds=0.2)
         async with Peer(make_hello(1), named, limits=limits) as first, Peer(hello, {2: nodes[2]}):
-            while not await is_in_cluster(hello.cluster_id, 1, 2, named[2], None, 0.2):
-                pass
             await until(lambda: bool(first.exchanger.nodes_forgetting_us()))
 
     run(loop_kind, main())
@@ -40,8 +37,9 @@ def test_each_address_of_a_name_is_tried(loop_kind: str, monkeypatch: pytest.Mon
 
     async def main() -> None:
         nodes, hello = addresses(1, 2), make_hello(2)
-        async with Peer(hello, nodes):
-            assert await is_in_cluster(hello.cluster_id, 1, 2, ("two.test", nodes[2][1]), None)
+        named = nodes | {2: ("two.test", nodes[2][1])}
+        async with Peer(make_hello(1), named) as first, Peer(hello, {2: nodes[2]}):
+            await until(lambda: bool(first.exchanger.nodes_forgetting_us()))
 
     run(loop_kind, main())
 

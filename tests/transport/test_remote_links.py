@@ -8,7 +8,6 @@ from rafter_transport import (
     NodeInfo,
 )
 from rafter_transport.handshake import (
-    VERSION_MAX,
     Hello,
     encode_accepted,
 )
@@ -125,8 +124,8 @@ def test_a_node_that_the_map_rejects_loses_its_links_and_gets_no_others(loop_kin
                 first.exchanger.take_map([NodeInfo(2, *nodes[2])])
                 await emptied.until_up(1)
                 assert emptied.exchanger.nodes_rejecting_us() == set()
-                assert emptied.exchanger.version_of(1) == VERSION_MAX
-                assert emptied.exchanger.version_of(3) == 0
+                assert emptied.exchanger.has_met(1)
+                assert not emptied.exchanger.has_met(3)
 
     run(loop_kind, main())
 

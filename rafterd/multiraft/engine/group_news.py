@@ -32,7 +32,7 @@ class GroupNews:
     """Sends and receives the updates of one kind. On the event loop of shard 0.
 
     `numbers_of(group)` returns a group's `width` integers, and `known_groups()` the groups that
-    have any. `telling` are the connected nodes that have sent an item; older versions send none.
+    have any. `telling` are the connected nodes that have sent an item.
     """
 
     kind: type[News]

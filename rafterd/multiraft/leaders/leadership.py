@@ -19,8 +19,6 @@ A lower handicap counts before all preferences: see `handicaps`.
 A new leader serves nothing until it has applied its log. So no transfer goes to a replica that is
 behind in that, and one that wins an election passes the group on. A leader that has to go waits
 only so long, as followers may never catch up under load: then it takes the one with the least lag.
-
-Older versions ignore the messages of this module.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -6,8 +6,7 @@ of groups. If nothing arrives from a shard for almost an election timeout, the g
 are told. Groups with a leader there then start an election as early as if they had been awake.
 
 Time is counted in ticks, as in raft: after this process was stopped for a while, it does not
-consider the other shards silent. Nodes of older versions send no keepalives and let none of their
-groups sleep, so they are not watched.
+consider the other shards silent.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -15,9 +14,6 @@ from typing import Protocol
 
 from rafterd.multiraft.engine.raft_sender import ShardCounts
 from rafterd.multiraft.placement import shard_of_group
-
-WATCH_VERSION = 4
-"""The first version of the peer protocol whose shards send keepalives as often as heartbeats."""
 
 OnSilence = Callable[[int, int, int], None]
 """Called with (node, shard, ticks) when a shard has been silent for that many ticks."""
@@ -35,8 +31,8 @@ class KeepaliveExchanger(Protocol):
     def heard_seconds(self, node: int, shard: int) -> float:
         """Return when the last frame of a shard arrived, 0.0 while it is not connected."""
 
-    def version_of(self, node: int) -> int:
-        """Return the highest protocol version of a node, 0 if the node has never connected."""
+    def has_met(self, node: int) -> bool:
+        """Return whether a node has ever connected."""
 
 
 class _Peer:
@@ -92,7 +88,7 @@ class PeerWatch:
         self._ticks += 1
         exchanger = self._exchanger
         for node in self._groups:
-            if exchanger.version_of(node) < WATCH_VERSION:
+            if not exchanger.has_met(node):
                 continue
             for shard, peer in self._peers(node).items():
                 if not self._ticks % self._heartbeat_ticks:
@@ -102,7 +98,7 @@ class PeerWatch:
     def is_silent(self, node: int, group: int) -> bool:
         """Return whether a node's shard for a group was not heard for an election timeout."""
         if node not in self._shards:
-            is_absent = node in self._groups and not self._exchanger.version_of(node)
+            is_absent = node in self._groups and not self._exchanger.has_met(node)
             return is_absent and self._ticks >= self._timeout_ticks
         count, peers = self._shards[node]
         peer = peers.get(shard_of_group(group, count))

@@ -2,7 +2,6 @@
 
 A report is a list of the fields of `StatusReport` from `version` on. It travels between nodes of
 different versions: a later version may add fields at the end of rows, and at the end of the report.
-Earlier versions neither send nor use a row for group 0.
 """
 
 from collections import Counter as Counts
@@ -37,36 +36,27 @@ from rafterd.split_policy.meter import is_cache
 
 _Rows = dict[int, dict[str, int]]
 
-_SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
 _RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")
-_NEWER_SHARD_FIELDS = (
-    "disk_full",
-    "map_damaged",
-    "transactions_holding",
-    "waiting_for_keys",
-    *_RATE_FIELDS,
-    "integrity_alarms",
+_SHARD_FIELDS = (
+    "shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes", "disk_full",
+    "map_damaged", "transactions_holding", "waiting_for_keys", *_RATE_FIELDS, "integrity_alarms",
     "closed_port",
-)
-"""Fields that nodes of earlier versions do not report.
-
-The reply lists only the groups of clients, so the state of the cluster's map is in the row of its
-shard.
-"""
+)  # fmt: skip
+"""The reply lists only data groups, so the state of the map is in the row of its shard."""
 _GROUP_FIELDS = (
     "group", "leader", "term", "commit", "applied", "last_index", "keys", "state",
 )  # fmt: skip
 _ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
-"""Fields of a replica that nodes of earlier versions do not report."""
 _ROW_FIELDS = (
     *_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS, "applied_earlier", "voters", "more_voters",
     "unheard", "index_percent", "indexes_built", "indexes_failed", "lag_seconds",
 )  # fmt: skip
 _SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed", "lag_seconds")
-_FULL_AT = len(_SHARD_FIELDS) + _NEWER_SHARD_FIELDS.index("disk_full")
-_SPACE_AT = 14
-"""Where the row of a shard has the fields of `Space`. Earlier versions do not report them."""
+_FULL_AT = _SHARD_FIELDS.index("disk_full")
+_SPACE_AT = len(_SHARD_FIELDS)
+"""Where the row of a shard has the fields of `Space`."""
 _LAST_FIELDS = ("busy_percent", "queue_ms", "saturated", "clock_error_ms")
+"""Release 0.8.0 does not report the last one."""
 _LAST_AT = _SPACE_AT + len(Space._fields)
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
@@ -81,14 +71,14 @@ class StatusReport(AdminMessage, tag="status-of"):
 
     number: int
     version: str
-    shards: list[Annotated[list[int], Meta(min_length=len(_SHARD_FIELDS))]]
-    groups: list[Annotated[list[int], Meta(min_length=len(_GROUP_FIELDS))]]
-    feature_level: Any = 0
+    shards: list[Annotated[list[int], Meta(min_length=_LAST_AT)]]
+    groups: list[Annotated[list[int], Meta(min_length=len(_ROW_FIELDS))]]
+    feature_level: int
     """The highest that the version knows."""
-    condition: Any = 0
-    expiry_seconds: Any = 0
+    condition: int
+    expiry_seconds: int
     """The Unix time at which the node's first certificate expires."""
-    upgrade_held: Any = 0
+    upgrade_held: int
     """1 while the feature level is held, as far as the node knows."""
 
 
@@ -179,9 +169,9 @@ def usage_of(reports: Mapping[int, list[Any]]) -> Incremental[Usage]:
     sizes, holders = {}, {}
     for group, rows in (yield from replica_rows(reports)).items():
         holders[group] = [*rows]
-        newest = max(rows.values(), key=lambda row: (row["applied"], row.get("data_bytes", 0)))
-        counted = [*rows.values()] if newest.get("index_percent") else [newest]
-        sizes[group] = max(row.get("data_bytes", 0) for row in counted)
+        newest = max(rows.values(), key=lambda row: (row["applied"], row["data_bytes"]))
+        counted = [*rows.values()] if newest["index_percent"] else [newest]
+        sizes[group] = max(row["data_bytes"] for row in counted)
         yield STEPS_OF_ROW
     return Usage({node: _space(report) for node, report in reports.items()}, sizes, holders)
 
@@ -197,11 +187,7 @@ def judge_groups(
 ) -> Incremental[list[Verdict]]:
     """Find the usable replicas of each group, from group 0 on."""
     up = {node for node, report in reports.items() if not _sickness(report)}
-    full = {
-        node
-        for node, report in reports.items()
-        if any(row[_FULL_AT] for row in report[1] if len(row) > _FULL_AT)
-    }
+    full = {node for node, report in reports.items() if any(row[_FULL_AT] for row in report[1])}
     verdicts = []
     for planned in redundancy.voters:
         verdicts.append(judge_group(planned, rows.get(planned.group, {}), up, full))
@@ -243,9 +229,9 @@ def status_reply(
             }
         )
         for row in report[1] if report is not None else ():
-            fields = dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False))
+            fields = dict(zip(_SHARD_FIELDS, row, strict=False))
             fields.update(zip(_LAST_FIELDS, row[_LAST_AT:], strict=False))
-            closed.add(fields.pop("closed_port", 0))
+            closed.add(fields.pop("closed_port"))
             shards.append(_shard_row(node, fields))
     voters = shared.system_voters
     redundancy = yield from redundancy_of(registry, cluster_map, places, reports, voters)
@@ -257,7 +243,7 @@ def status_reply(
         b"shards": shards,
         b"groups": (yield from _group_rows(table, places, rows, verdicts, shared)),
         b"feature_level": shared.feature_level,
-        b"upgrade_held": int(any(_number_at(report, 6) for report in reports.values())),
+        b"upgrade_held": int(any(report[6] for report in reports.values())),
         b"upgrade_held_by": registry.nodes_holding(shared.feature_level),
         b"replication": layout.replication or config.cluster.replication,
         b"system_voters": voters,
@@ -274,7 +260,7 @@ def status_reply(
         b"sharding": sharding.mode.name.lower().encode(),
         b"resharding": int(sharding.is_running),
         b"resharding_error": sharding.error.encode(),
-        **{name: sum(row.get(name, 0) for row in shards) for name in map(str.encode, _RATE_FIELDS)},
+        **{name: sum(row[name] for row in shards) for name in map(str.encode, _RATE_FIELDS)},
     }
 
 
@@ -292,7 +278,7 @@ def redundancy_of(
     damaged: dict[int, set[int]] = {}
     for node, report in reports.items():
         for row in report[1]:
-            if dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False)).get("map_damaged"):
+            if row[_SHARD_FIELDS.index("map_damaged")]:
                 damaged.setdefault(SYSTEM_GROUP, set()).add(node)
         for row in report[2]:
             if row[_GROUP_FIELDS.index("state")] == GroupState.DAMAGED:
@@ -316,7 +302,7 @@ def redundancy_of(
 def _critical(
     verdicts: Sequence[Verdict], places: Places, up: set[int]
 ) -> Incremental[tuple[list[int], list[str]]]:
-    """Return the nodes and zones that a quorum needs. Earlier versions do not report voters."""
+    """Return the nodes and zones that a quorum needs. For unreported voters, the map counts."""
     groups = [each.usable for each in verdicts]
     exact = {each.group for each in groups if each.is_exact}
     unknown = [item for item in places.unsettled if item.group not in exact]
@@ -375,9 +361,9 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
         b"version": b"" if report is None else report[0].encode(),
         b"shards": info.shards or 0,
         b"incarnation": b"" if info.incarnation is None else b"%016x" % info.incarnation,
-        b"feature_level": b"" if report is None else _number_at(report, 3),
+        b"feature_level": b"" if report is None else report[3],
         b"sick": b"" if report is None else _sickness(report),
-        b"certificate_expiry": 0 if report is None else _number_at(report, 5),
+        b"certificate_expiry": 0 if report is None else report[5],
         **{name.encode(): value for name, value in _space(report)._asdict().items()},
     }
 
@@ -415,10 +401,8 @@ def _group_rows(
             found[b"usable"], found[b"lagging"] = sorted(usable.healthy), sorted(lagging)
             found[b"voters"], found[b"cut_off"] = sorted(usable.members), sorted(cut_off)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
-        # The size in the load is some seconds old, and rounded. Older versions report no other.
-        sizes = [
-            row["data_bytes"] for row in replicas.get(group, {}).values() if "data_bytes" in row
-        ]
+        # The size in the load is some seconds old, and rounded.
+        sizes = [row["data_bytes"] for row in replicas.get(group, {}).values()]
         found[b"data_bytes"] = max(sizes, default=found[b"data_bytes"])
         found[b"slot_count"] = counts[group]
         rows.append(found)
@@ -426,15 +410,9 @@ def _group_rows(
     return rows
 
 
-def _number_at(report: list[Any], position: int) -> int:
-    """Return a number in a report; 0 if the version does not report it."""
-    number = report[position] if len(report) > position else 0
-    return number if type(number) is int else 0
-
-
 def _sickness(report: list[Any]) -> bytes:
-    """Return "slow" or "stalled"; nothing for a healthy node, or a version that does not say."""
-    return _name(Condition, report[4]) if len(report) > 4 and report[4] else b""
+    """Return "slow" or "stalled"; nothing for a healthy node."""
+    return _name(Condition, report[4]) if report[4] else b""
 
 
 def _progress_text(replacement: Replacement | None) -> bytes:
@@ -446,20 +424,13 @@ def _progress_text(replacement: Replacement | None) -> bytes:
 
 
 def _shard_row(node: int, fields: dict[str, int]) -> dict[bytes, Any]:
-    return {
-        b"node": node,
-        b"shard": fields["shard"],
-        b"state": _name(ShardState, fields["state"]),
-        b"clients": fields["clients"],
-        b"commands": fields["commands"],
-        b"cpu_seconds": fields["cpu_microseconds"] / 1_000_000,
-        b"memory_bytes": fields["memory_bytes"],
-        **{
-            name.encode(): fields[name]
-            for name in _NEWER_SHARD_FIELDS + _LAST_FIELDS
-            if name in fields
-        },
-    }
+    row: dict[bytes, Any] = {b"node": node}
+    for name, value in fields.items():
+        if name == "cpu_microseconds":
+            row[b"cpu_seconds"] = value / 1_000_000
+        else:
+            row[name.encode()] = _name(ShardState, value) if name == "state" else value
+    return row
 
 
 def _group_row(
@@ -486,7 +457,7 @@ def _group_row(
                 b"last_index": fields["last_index"],
                 b"keys": fields["keys"],
                 b"state": _name(GroupState, fields["state"]),
-                **{name.encode(): fields[name] for name in _SHOWN_FIELDS if name in fields},
+                **{name.encode(): fields[name] for name in _SHOWN_FIELDS},
             }
             for node, fields in sorted(replicas.items())
         ],

@@ -24,7 +24,7 @@ from rafterd.multiraft.placement import unpack_nodes
 LAG_SECONDS: Final = 3
 
 Rows = Mapping[int, Mapping[str, int]]
-"""What each node reports of its replica of a group. Earlier versions omit some fields."""
+"""What each node reports of its replica of a group."""
 
 
 class Verdict(NamedTuple):
@@ -56,13 +56,10 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     usable = {
         node
         for node in live.difference(behind, full)
-        # Earlier versions report nothing of group 0.
-        if (rows[node]["state"] == GroupState.SERVING if node in rows else not planned.group)
+        if node in rows and rows[node]["state"] == GroupState.SERVING
     }
     # One that has just started may not have been heard yet, which is no sign of a broken link.
-    usable -= {
-        other for _, other in _unheard(usable, rows) if rows[other].get("applied_earlier") == 0
-    }
+    usable -= {other for _, other in _unheard(usable, rows) if rows[other]["applied_earlier"] == 0}
     keys_only = {node for node in usable & lacking if _has_given_up(rows[node])}
     usable -= lacking
     cut_off = _cut_off(usable, rows)
@@ -76,9 +73,7 @@ def _unheard(nodes: set[int], rows: Rows) -> list[tuple[int, int]]:
     """Return the pairs of these nodes of which the first does not hear the second."""
     known = nodes & rows.keys()
     return [
-        (node, other)
-        for node in known
-        for other in unpack_nodes(rows[node].get("unheard", 0), 0) & known
+        (node, other) for node in known for other in unpack_nodes(rows[node]["unheard"], 0) & known
     ]
 
 
@@ -97,24 +92,16 @@ def _cut_off(nodes: set[int], rows: Rows) -> set[int]:
 def lagging(rows: Rows) -> set[int]:
     """Return the nodes whose replica is in service, but has to catch up."""
     rows = {node: row for node, row in rows.items() if serves(row)}
-    due = max((row.get("applied_earlier", 0) for row in rows.values()), default=0)
-    return {
-        node for node, row in rows.items() if row["applied"] < due or row.get("snapshot_percent")
-    }
+    due = max((row["applied_earlier"] for row in rows.values()), default=0)
+    return {node for node, row in rows.items() if row["applied"] < due or row["snapshot_percent"]}
 
 
 def unindexed(rows: Rows) -> set[int]:
     """Return the nodes whose replica is in service, but has fewer search indexes than another."""
     behind = lagging(rows)  # these may have an index that was dropped
     rows = {node: row for node, row in rows.items() if serves(row) and node not in behind}
-    due = max((row.get("indexes_built", 0) for row in rows.values()), default=0)
-    found = {node for node, row in rows.items() if row.get("indexes_built", due) < due}
-    # Version 0.5 only reports whether it is building.
-    if any("indexes_built" not in row for row in rows.values()):
-        building = {node for node, row in rows.items() if row.get("index_percent")}
-        if any(not rows[node].get("indexes_failed") for node in rows.keys() - building):
-            found |= building
-    return found
+    due = max((row["indexes_built"] for row in rows.values()), default=0)
+    return {node for node, row in rows.items() if row["indexes_built"] < due}
 
 
 def awaits_indexes(node: int, rows: Rows) -> bool:
@@ -136,7 +123,7 @@ def may_take_over(node: int, leaving: Collection[int], rows: Rows) -> bool:
 
 
 def _has_given_up(row: Mapping[str, int]) -> bool:
-    return bool(row.get("indexes_failed")) and not row.get("index_percent")
+    return bool(row["indexes_failed"]) and not row["index_percent"]
 
 
 def serves(row: Mapping[str, int]) -> bool:
@@ -149,11 +136,11 @@ def _voters(rows: Rows) -> set[int]:
     known = [
         (row["term"] if row["leader"] == node else 0, row["applied"], node)
         for node, row in rows.items()
-        if row.get("voters") and serves(row)
+        if row["voters"] and serves(row)
     ]
     if not known:
         return set()
     # A deposed leader may not know it yet.
     newest = max(row["term"] for row in rows.values())
     *_, node = max(known, key=lambda each: (each[0] == newest, each[1]))
-    return unpack_nodes(rows[node]["voters"], rows[node].get("more_voters", 0))
+    return unpack_nodes(rows[node]["voters"], rows[node]["more_voters"])

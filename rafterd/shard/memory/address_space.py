@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from rafter_core.features import ADDRESS_SPACE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.script_requests import has_scripts
@@ -162,8 +161,7 @@ class AddressSpace:
         if not is_due and abs(spare_bytes - self._told_bytes) < _STEP_BYTES:
             return
         self._told_bytes, self._due_seconds = spare_bytes, now_seconds + REPORT_SECONDS
-        has_level = self.shared.feature_level >= ADDRESS_SPACE_LEVEL
-        for node in self.registry.nodes() if has_level else (self.node,):
+        for node in self.registry.nodes():
             count = self.shared.shards if node == self.node else self.registry.shard_count(node)
             for shard in range(count or 0):
                 if (node, shard) != (self.node, self.shard):

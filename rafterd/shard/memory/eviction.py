@@ -6,7 +6,6 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.features import EVICTION_LEVEL
 from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.evict import ANY, EVICT, VOLATILE
 from rafter_kv.data.machine.machine import KeyValueMachine
@@ -91,11 +90,11 @@ class Evictor:
         self.rules = UsageRules(seed)
         self.is_on = self.takes_any_key = False
 
-    def poll(self, settings: Mapping[str, str], feature_level: int, now_seconds: float) -> None:
+    def poll(self, settings: Mapping[str, str], now_seconds: float) -> None:
         """Apply the settings, by their names in Redis, to all replicas. Call it every 100 ms."""
         rules, engine, was_on = self.rules, self._host.engine, self.is_on
         policy = settings["maxmemory-policy"]
-        self.is_on = policy != NO_EVICTION and feature_level >= EVICTION_LEVEL
+        self.is_on = policy != NO_EVICTION
         self.takes_any_key = policy.startswith("allkeys")
         rules.configure(policy, *[int(settings[name]) for name in _TUNING])
         rules.set_time(int(now_seconds * 1000))

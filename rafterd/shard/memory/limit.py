@@ -8,8 +8,8 @@ Without `maxmemory`, the machine or cgroup sets the limit. The address space alw
 
 The limit is for the whole node, so the sum over its shards counts. A group may grow only while
 every node with a replica of the group is below its limit. A node above its limit tells the leaders
-of its groups once a second. Older versions ignore this message. From level 3, a node below its
-limit reports its free memory, so that a leader admits only what the smallest replica can hold.
+of its groups once a second. A node below its limit reports its free memory, so that a leader admits
+only what the smallest replica can hold.
 
 Caches give way to data. Log tails and unpacked collections may each take a third of the space that
 the data leaves, so they are gone before a write is refused. The streams of change feeds give way
@@ -23,7 +23,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from rafter_core.features import PACKED_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.growth_rules import UNLIMITED
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
@@ -247,7 +246,7 @@ class ShardMemory:
         if self.node in self._full_nodes:
             full = MemoryFull(_EXHAUSTED if self.node in self._exhausted else 1)
             self._tell([(each.leader, each.group) for each in replicas], full)
-        if free_bytes < _REPORTED_BYTES_MAX and self.shared.feature_level >= PACKED_LEVEL:
+        if free_bytes < _REPORTED_BYTES_MAX:
             groups = [each.group for each in replicas if each.group in self.services]
             members = [(node, group) for group in groups for node in self.members(group)]
             self._tell(members, MemoryFree(free_bytes))

@@ -80,16 +80,21 @@ def test_a_reader_refuses_an_invalid_placement_and_stays_usable() -> None:
                 reader.read(item)
 
 
-def test_a_publication_at_level_0_has_the_form_that_old_nodes_read() -> None:
+def test_a_publication_is_sent_without_trailing_defaults() -> None:
     assert unpack(pack_item(Publication(3, []).to_wire())) == ["map", 3, [], []]
     assert unpack(pack_item(Publication(3, [], [], 1).to_wire())) == ["map", 3, [], [], 1]
+
+
+def test_a_layout_is_sent_before_its_level_is_known_to_be_committed() -> None:
+    publication = Publication(3, [], layout=LayoutRecord(3, 4))
+    assert MessageReader().read(unpack(pack_item(publication.to_wire()))) == publication
 
 
 @pytest.mark.parametrize(
     "item",
     [
         5, [], ["map"], ["map", 1], ["map", -1, []], ["map", 1.0, []], ["map", True, []],
-        ["map", 1, [[1]]], ["map", 1, [], [], 0], ["map", 1, [], [], 1, 2], ["other", 1], [1, []],
+        ["map", 1, [[1]]], ["map", 1, [], [], -1], ["map", 1, [], [], 1, 2], ["other", 1], [1, []],
         ["replace", 1, 0, 5], ["replaced", 1, 5], ["replaced", 1, "x" * 1025],
         ["progress", 1, 5, 1, ["x"]],
     ],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from rafter_core.features import SHARD_LEADERS_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.replica_placement.spread import Load
 from rafterd.cluster_map.layout import (
     AddNode,
@@ -49,10 +49,8 @@ def test_an_unchanged_cluster_keeps_its_initial_placement_even_if_uneven() -> No
 def test_an_unchanged_cluster_spreads_its_leaders_over_shards_and_moves_no_replica() -> None:
     nodes = {node: NodeRecord(node, node, "host", 5, shards=2) for node in range(1, 7)}
     groups = {g: GroupRecord(g, g, g, [*group_members(g, nodes, 3)]) for g in range(1, 9)}
-    state = MapState(version=1, nodes=nodes, groups=groups, feature_level=SHARD_LEADERS_LEVEL - 1)
+    state = MapState(version=1, nodes=nodes, groups=groups, feature_level=FEATURE_LEVEL)
     planner = Planner(600, Clock())
-    assert not any(planner.next_change(state, nodes) for _ in range(10))
-    state = state._replace(feature_level=SHARD_LEADERS_LEVEL)
     for _ in range(50):
         if command := planner.next_change(state, nodes):
             assert {*command.nodes} == {*groups[command.group].members}

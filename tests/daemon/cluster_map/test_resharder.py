@@ -140,7 +140,6 @@ def test_progress_is_shown_without_log_entries_and_a_late_report_undoes_nothing(
 
 def test_only_a_new_cluster_without_a_number_of_groups_becomes_automatic() -> None:
     assert Bench(founded()).run().sharding.mode is Mode.FOUNDED
-    assert Bench(founded(level=1), is_automatic=True).run().sharding.mode is Mode.FOUNDED
     bench = Bench(founded(), is_automatic=True)
     assert bench.run().sharding.mode is Mode.AUTO
     bench.decisions.append(Move(1, 2, (0,)))

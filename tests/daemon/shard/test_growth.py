@@ -17,20 +17,15 @@ WILDCARD = {"peer.listen": "0.0.0.0:17379", "peer.insecure": "true"}
 
 
 @pytest.mark.parametrize(
-    ("settings", "chosen", "level", "is_raised"),
-    [
-        ({}, 0, 2, True),
-        ({"cluster.replication": "1"}, 0, 2, False),
-        ({}, 1, 2, False),
-        ({}, 0, 1, False),
-    ],
+    ("settings", "chosen", "is_raised"),
+    [({}, 0, True), ({"cluster.replication": "1"}, 0, False), ({}, 1, False)],
 )
-def test_replication_rises_at_three_upgraded_nodes_unless_it_was_set(
-    settings: dict[str, str], chosen: int, level: int, is_raised: bool
+def test_replication_rises_at_three_nodes_unless_it_was_set(
+    settings: dict[str, str], chosen: int, is_raised: bool
 ) -> None:
     config = load_config(overrides=settings).config
     nodes = [NodeRecord(node, node, "h", node) for node in (1, 2, 3)]
-    known = Publication(1, nodes, feature_level=level, layout=LayoutRecord(chosen, 3))
+    known = Publication(1, nodes, layout=LayoutRecord(chosen, 3))
     sent: list[ChangeRequest] = []
     watch = GrowthWatch(config, SharedState(1, 1), Places(config), lambda: known, sent.append)
     watch.housekeep({1, 2})

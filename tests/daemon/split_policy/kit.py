@@ -30,7 +30,6 @@ class Node:
     def __init__(self, number: int, world: World) -> None:
         self.number, self.world = number, world
         self.shared = SharedState(1, 2)
-        self.shared.set_feature_level(2)
         self.shared.set_route(0, 1, 1)
         self.statistics = ClientStatistics()
         self.machine = KeyValueMachine()

@@ -45,24 +45,22 @@ def test_the_rate_of_cross_group_commands_is_published_without_questions() -> No
 
 
 @pytest.mark.parametrize(
-    ("pipeline", "shards", "level", "slots"),
+    ("pipeline", "shards", "slots"),
     [
-        (b"MGET a b", 8, 6, 1),
-        (b"GET a; get b", 8, 6, 1),
-        (b"GET a; GET b", 4, 6, 2),
-        (b"MGET a b; SET a 1", 8, 6, 2),
-        (b"MGET a b", 4, 6, 2),
-        (b"MGET a b", 8, 5, 2),
-        (b"SINTER a b", 8, 6, 2),
-        (b"DEL a b", 8, 6, 2),
+        (b"MGET a b", 8, 1),
+        (b"GET a; get b", 8, 1),
+        (b"GET a; GET b", 4, 2),
+        (b"MGET a b; SET a 1", 8, 2),
+        (b"MGET a b", 4, 2),
+        (b"SINTER a b", 8, 2),
+        (b"DEL a b", 8, 2),
     ],
 )
 def test_shared_reads_tie_no_slots_together_on_a_node_of_many_shards(
-    pipeline: bytes, shards: int, level: int, slots: int
+    pipeline: bytes, shards: int, slots: int
 ) -> None:
     node = World().nodes[1]
     shared = SharedState(shards, 2)
-    shared.set_feature_level(level)
     meter = replace(node.survey.meter, shared=shared, table=lambda: initial_table(2))
     with connected() as client:
         client.pipeline(*[line.split() for line in pipeline.split(b";")])

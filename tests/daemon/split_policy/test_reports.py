@@ -28,12 +28,6 @@ def test_thinning_keeps_a_light_queue_beside_a_busy_cache() -> None:
     assert {*jobs} < {*thinned([Use(1000, False, (1,))] * 200 + jobs, 20)}
 
 
-def test_a_report_of_feature_level_2_is_understood() -> None:
-    old = [0.5, 1.0, [[2.0, True, [7]]], [], [], None, 0, None, None, [3, 0, "size", 0, 9.0]]
-    report = msgspec.convert(old, Report)
-    assert (report.uses, report.history.reason, report.times) == ([Use(2, True, (7,))], "size", [])
-
-
 def test_a_report_of_version_0_3_counts_all_cpu_time_as_group_work() -> None:
     sent = bytes.fromhex("9bcb3fe8000000000000cb3ff0000000000000909090c000c0c09090")
     figures = Figures({(1, 0): msgspec.msgpack.decode(sent, type=Report)}, {1: 1})

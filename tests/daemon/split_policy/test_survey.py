@@ -23,13 +23,11 @@ def test_a_round_waits_for_a_link_but_not_for_ever(connects: bool) -> None:
     assert (2 in figures.shards) == connects
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_busy_shard_tells_the_leader_from_level_2_on(level: int) -> None:
+def test_a_busy_shard_tells_the_leader() -> None:
     world = World()
-    world.nodes[2].shared.set_feature_level(level)
     world.nodes[2].serve()
     world.nodes[2].survey.housekeep()
-    assert (world.nodes[1].survey.busy_seconds == 0) == world.sent == (level == 2)
+    assert (world.nodes[1].survey.busy_seconds, world.sent) == (0, 1)
 
 
 @pytest.mark.parametrize(

@@ -1,36 +1,28 @@
 """The number of groups when the configuration names none. tests/cluster has real peers."""
 
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 
 from rafter_storage.data_directory import DataDirectory
-from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.identity import Identity
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.config.tls import NodeTls
 from rafterd.counters import Counter
 from rafterd.library.api.config import NodeConfig
 from rafterd.main import main
-from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
-from rafterd.supervisor import bootstrap
 from rafterd.supervisor.bootstrap import (
     PROBATION_SECONDS,
     STOOD_DOWN_FILE,
-    BootstrapWatch,
     Probation,
-    correct_identity,
     with_stored_groups,
 )
 from rafterd.supervisor.node import _load_identity, reshard
 from rafterd.supervisor.notify import Notifier
 from tests.daemon.shard_kit import make_config
-from tests.daemon.supervised_node import vote
 
 
 def found(config: Config) -> tuple[DataDirectory, Identity]:
@@ -71,39 +63,6 @@ def test_offline_commands_use_the_stored_number(tmp_path: Path, stored: int, sho
 def test_the_library_keeps_its_cluster_id(tmp_path: Path) -> None:
     config = NodeConfig(node_id=1, data=tmp_path, peers={1: "127.0.0.1:17379"})
     assert config.host_config().cluster.groups == 8
-
-
-def test_only_an_unused_directory_changes_its_cluster(tmp_path: Path) -> None:
-    config = make_config(tmp_path, nodes=3, groups=0)
-    directory, identity = found(config)
-    correct_identity(config, directory, identity)
-    assert _load_identity(with_stored_groups(config), directory).groups == 8
-    identity.store(directory)
-    vote(tmp_path, 1, 0)
-    with pytest.raises(DataDirectoryError, match="move the directory away"):
-        correct_identity(config, directory, identity)
-    assert with_stored_groups(config) == config
-
-
-@pytest.mark.parametrize(
-    ("state", "term", "is_asked"),
-    [
-        (GroupState.SERVING, 0, True),
-        (GroupState.SERVING, 1, False),
-        (GroupState.STARTING, 0, False),
-    ],
-)
-def test_peers_are_asked_only_before_the_first_election(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: GroupState, term: int, is_asked: bool
-) -> None:
-    fork = Mock(return_value=0)
-    monkeypatch.setattr(bootstrap, "_fork_probe", fork)
-    monkeypatch.setattr(bootstrap, "PROBE_SECONDS", 0)
-    config, shared = make_config(tmp_path, nodes=3, groups=0), SharedState(1, 1)
-    shared.set_group(0, GroupCounter.STATE, state)
-    shared.set_group(0, GroupCounter.TERM, term)
-    BootstrapWatch(config, shared, NodeTls(config)).poll()
-    assert fork.called is is_asked
 
 
 def start(path: Path, running_seconds: float = 0.0) -> Probation:

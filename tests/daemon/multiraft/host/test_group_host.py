@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -158,10 +159,13 @@ def test_the_first_reply_to_an_unconnected_shard_arrives(tmp_path: Path) -> None
             peer.send(1, 0, Channel.REQUEST, write_request())
             peer.send(1, 0, Channel.ADMIN, ["status", 4])
 
-            def answers() -> list[list[object]]:
-                return [item for item in peer.recorder.of(Channel.ADMIN) if item[0] == "status-of"]
+            def answers() -> list[list[Any]]:
+                """Return the status reports, which shard 0 relays or the shard itself gets."""
+                items = base.recorder.of(Channel.ADMIN) + peer.recorder.of(Channel.ADMIN)
+                reports = [item[3] if item[0] == "status-via" else item for item in items]
+                return [item for item in reports if item[0] == "status-of"]
 
-            await peer.recorder.until(lambda: bool(peer.recorder.of(Channel.REPLY) and answers()))
+            await until(lambda: bool(peer.recorder.of(Channel.REPLY) and answers()))
             assert answers()[0][1] == 4
 
     run(main())

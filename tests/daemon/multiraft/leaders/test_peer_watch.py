@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from rafterd.multiraft.leaders.peer_watch import WATCH_VERSION, PeerWatch
+from rafterd.multiraft.leaders.peer_watch import PeerWatch
 
 HEARTBEAT_TICKS = 2
 TIMEOUT_TICKS = 12
@@ -14,7 +14,7 @@ class Neighbours:
     """The other nodes as the exchanger and the registry tell of them."""
 
     def __init__(self) -> None:
-        self.versions = {2: WATCH_VERSION, 3: WATCH_VERSION}
+        self.met = {2, 3}
         self.counts: dict[int, int | None] = {2: 1, 3: 1}
         self.heard: dict[tuple[int, int], float] = {}
         self.pulses: list[tuple[int, int]] = []
@@ -26,8 +26,8 @@ class Neighbours:
     def heard_seconds(self, node: int, shard: int) -> float:
         return self.heard.get((node, shard), 0.0)
 
-    def version_of(self, node: int) -> int:
-        return self.versions[node]
+    def has_met(self, node: int) -> bool:
+        return node in self.met
 
     def shard_count(self, node: int) -> int | None:
         return self.counts[node]
@@ -107,9 +107,9 @@ def test_a_shard_whose_connection_is_lost_is_silent_from_then_on() -> None:
     assert bench.silences == [(3, 0, TIMEOUT_TICKS - 1)]
 
 
-def test_older_nodes_get_no_keepalives_and_are_not_watched() -> None:
+def test_a_node_that_has_never_connected_gets_no_keepalives_and_is_not_watched() -> None:
     bench = Bench()
-    bench.neighbours.versions[3] = WATCH_VERSION - 1
+    bench.neighbours.met.remove(3)
     bench.tick(10 * TIMEOUT_TICKS, (2, 0))
     assert set(bench.neighbours.pulses) == {(2, 0)}
     assert bench.silences == []

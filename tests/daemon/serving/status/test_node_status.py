@@ -28,6 +28,12 @@ from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
 
+SHARD_ROW = [0, 1, 2, 3, 4, 5, *[0] * 16]
+"""As 0.8.0 reports it."""
+GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2, *[0] * 12]
+REST = [7, 0, 0, 0]
+"""The fields of a report after its rows."""
+
 
 class Post:
     """The `PeerLinks` of a gatherer; nodes in `down` have no link."""
@@ -76,9 +82,9 @@ class Bench:
         return slot
 
     def answer(self, node: int, number: int = 1, term: int = 4, leader: int = 1) -> None:
-        groups = [[1, leader, term, 9, 8, 10, 3, GroupState.SERVING + 0]]
-        shards = [[0, ShardState.SERVING + 0, 5, 6, 2_500_000, 4096]]
-        receive(self.gatherer, node, 0, [["status-of", number, "1.2", shards, groups]])
+        groups = [[1, leader, term, 9, 8, 10, 3, GroupState.SERVING + 0, *GROUP_ROW[8:]]]
+        shards = [[0, ShardState.SERVING + 0, 5, 6, 2_500_000, 4096, *SHARD_ROW[6:]]]
+        receive(self.gatherer, node, 0, [["status-of", number, "1.2", shards, groups, *REST]])
 
     def expire(self) -> None:
         timers, self.timers = self.timers, []
@@ -120,7 +126,7 @@ def test_the_reply_comes_when_all_have_answered(bench: Bench) -> None:
     assert states(slot) == {1: b"up", 2: b"up", 3: b"up"}
     assert reply_of(slot)[b"nodes"][2][b"replacing"] == b"joining, groups left: 2"
     (row,) = [row for row in reply_of(slot)[b"shards"] if row[b"node"] == 2]
-    assert row == {
+    assert dict([*row.items()][:7]) == {
         b"node": 2, b"shard": 0, b"state": b"serving", b"clients": 5, b"commands": 6,
         b"cpu_seconds": 2.5, b"memory_bytes": 4096,
     }  # fmt: skip
@@ -146,6 +152,7 @@ def test_a_node_without_a_link_is_not_waited_for(bench: Bench) -> None:
 
 
 def test_a_report_goes_to_the_shard_that_requested_it(bench: Bench) -> None:
+    bench.post.down = {(2, 0)}  # which would relay it
     receive(bench.gatherer, 2, 5, [["status", 33]])
     ((node, shard, item),) = bench.post.posted
     assert (node, shard, item[:2]) == (2, 5, ["status-of", 33])
@@ -154,17 +161,17 @@ def test_a_report_goes_to_the_shard_that_requested_it(bench: Bench) -> None:
 
 def test_a_report_waits_until_the_link_to_the_requesting_shard_is_up(bench: Bench) -> None:
     """The first RAFTER.STATUS of a shard other than 0 called every other node unreachable."""
-    bench.post.down = {(2, 1)}
+    bench.post.down = {(2, 0), (2, 1)}
     receive(bench.gatherer, 2, 1, [["status", 7]])
     assert bench.post.posted == []
-    bench.post.down = set()
+    bench.post.down = {(2, 0)}
     bench.gatherer.link_changed(2, 1, True)
     bench.gatherer.link_changed(2, 1, True)
     assert [item[:2] for _, _, item in bench.post.posted] == [["status-of", 7]]
 
 
 def test_unanswered_requests_are_limited_and_dropped_when_the_link_breaks(bench: Bench) -> None:
-    bench.post.down = {(2, 1)}
+    bench.post.down = {(2, 0), (2, 1)}
     for number in range(1, 4 * REQUESTS_MAX):
         receive(bench.gatherer, 2, 1, [["status", number]])
     assert len(bench.gatherer._unanswered[2, 1]) == REQUESTS_MAX
@@ -172,10 +179,6 @@ def test_unanswered_requests_are_limited_and_dropped_when_the_link_breaks(bench:
     bench.post.down = set()
     bench.gatherer.link_changed(2, 1, True)
     assert bench.post.posted == []
-
-
-SHARD_ROW = [0, 1, 2, 3, 4, 5]
-GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2]
 
 
 @pytest.mark.parametrize(
@@ -188,14 +191,14 @@ GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2]
         ["status", True],
         ["status-of", 1],
         ["status-of", 1, "1.0", []],
-        ["status-of", 1, b"1.0", [], []],
-        ["status-of", 1, "1.0", {}, []],
-        ["status-of", 1, "1.0", [SHARD_ROW[:-1]], []],
-        ["status-of", 1, "1.0", [[*SHARD_ROW[:-1], "5"]], []],
-        ["status-of", 1, "1.0", [SHARD_ROW], [GROUP_ROW[:-1]]],
-        ["status-of", 1, "1.0", [SHARD_ROW], [[*GROUP_ROW[:-1], None]]],
-        ["status-of", 1, "1.0", [SHARD_ROW], [[*GROUP_ROW[:-1], True]]],
-        ["status-of", 1, "1.0", [SHARD_ROW], ["text"]],
+        ["status-of", 1, b"1.0", [], [], *REST],
+        ["status-of", 1, "1.0", {}, [], *REST],
+        ["status-of", 1, "1.0", [SHARD_ROW[:6]], [], *REST],
+        ["status-of", 1, "1.0", [[*SHARD_ROW[:-1], "5"]], [], *REST],
+        ["status-of", 1, "1.0", [SHARD_ROW], [GROUP_ROW[:-1]], *REST],
+        ["status-of", 1, "1.0", [SHARD_ROW], [[*GROUP_ROW[:-1], None]], *REST],
+        ["status-of", 1, "1.0", [SHARD_ROW], [[*GROUP_ROW[:-1], True]], *REST],
+        ["status-of", 1, "1.0", [SHARD_ROW], ["text"], *REST],
     ],
 )
 def test_a_malformed_item_is_the_peers_error(bench: Bench, item: Any) -> None:
@@ -208,7 +211,7 @@ def test_a_malformed_item_is_the_peers_error(bench: Bench, item: Any) -> None:
 
 def test_extra_fields_of_later_versions_are_accepted(bench: Bench) -> None:
     slot = bench.request()
-    answer = ["status-of", 1, "9.0", [[*SHARD_ROW, 1]], [[*GROUP_ROW, 1]], "more"]
+    answer = ["status-of", 1, "9.0", [[*SHARD_ROW, 1, 1]], [[*GROUP_ROW, 1]], *REST, "more"]
     receive(bench.gatherer, 2, 0, [["greeting", 1], answer])
     bench.answer(3)
     assert states(slot)[2] == b"up"

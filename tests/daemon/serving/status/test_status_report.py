@@ -29,8 +29,11 @@ from rafterd.serving.status.status_report import (
 from tests.daemon.serving.kit import MapView
 from tests.daemon.shard_kit import make_config
 
-SHARD_ROW = [0, 1, 2, 3, 4, 5]
-GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2]
+SHARD_ROW = [0, 1, 2, 3, 4, 5, *[0] * 16]
+"""As 0.8.0 reports it."""
+GROUP_ROW = [1, 1, 4, 9, 8, 10, 3, 2, *[0] * 12]
+REST = [7, 0, 0, 0]
+"""The fields of a report after its rows."""
 
 
 @pytest.fixture
@@ -58,7 +61,7 @@ def reply_of(config: Config, reports: dict[int, list[Any]]) -> Any:
 
 
 def led_by(leader: int, term: int) -> list[Any]:
-    return ["1.2", [SHARD_ROW], [[1, leader, term, *GROUP_ROW[3:]]]]
+    return ["1.2", [SHARD_ROW], [[1, leader, term, *GROUP_ROW[3:]]], *REST]
 
 
 def test_a_node_reports_its_shared_memory_counters(config: Config, shared: SharedState) -> None:
@@ -77,10 +80,10 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     ]
 
 
-def test_a_full_disk_is_shown_for_nodes_that_report_it(config: Config, shared: SharedState) -> None:
+def test_a_full_disk_is_shown(config: Config, shared: SharedState) -> None:
     shared.counter_words(0)[Counter.WAL_IS_DISK_FULL] = 1
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
-    assert [row.get(b"disk_full") for row in reply[b"shards"]] == [1, None]
+    assert [row[b"disk_full"] for row in reply[b"shards"]] == [1, 0]
 
 
 def test_replicas_show_their_commands_and_progress(config: Config, shared: SharedState) -> None:
@@ -89,10 +92,10 @@ def test_replicas_show_their_commands_and_progress(config: Config, shared: Share
     words[GroupCounter.SNAPSHOT_PERCENT], words[GroupCounter.MIGRATION_PERCENT] = 8, 9
     words[GroupCounter.INDEX_PERCENT] = 10
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
-    own, older = reply[b"groups"][0][b"replicas"]
+    own, other = reply[b"groups"][0][b"replicas"]
     assert (own[b"commands"], own[b"snapshot_percent"], own[b"migration_percent"]) == (7, 8, 9)
     assert own[b"index_percent"] == 10
-    assert b"commands" not in older
+    assert other[b"commands"] == 0
 
 
 def test_held_keys_and_waits_are_shown(config: Config, shared: SharedState) -> None:
@@ -108,7 +111,7 @@ def test_a_damaged_log_of_the_cluster_map_is_shown(config: Config, shared: Share
     """The system group is not in the list of groups, so its state needs another place."""
     shared.set_group(SYSTEM_GROUP, GroupCounter.STATE, GroupState.DAMAGED)
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
-    assert [row.get(b"map_damaged") for row in reply[b"shards"]] == [1, None]
+    assert [row[b"map_damaged"] for row in reply[b"shards"]] == [1, 0]
 
 
 def test_the_reply_shows_incarnations_and_the_progress_of_replacements(config: Config) -> None:
@@ -138,7 +141,7 @@ def test_the_reply_shows_the_level_of_the_cluster_and_those_that_nodes_know(
     reports = {1: own, 2: older}
     reply = reply_with(config, registry_of(config), MapView(), Places(config), reports, shared)
     assert reply[b"feature_level"] == 0
-    assert [node[b"feature_level"] for node in reply[b"nodes"]] == [FEATURE_LEVEL, 0, b""]
+    assert [node[b"feature_level"] for node in reply[b"nodes"]] == [FEATURE_LEVEL, 7, b""]
 
 
 def test_the_report_with_the_newest_term_names_the_leader(config: Config) -> None:
@@ -150,8 +153,8 @@ def test_the_report_with_the_newest_term_names_the_leader(config: Config) -> Non
 
 
 def test_unknown_groups_and_states_of_a_later_version_do_no_harm(config: Config) -> None:
-    rows = [[99, *GROUP_ROW[1:]], [*GROUP_ROW[:-1], 1234]]
-    report = ["9.0", [[0, 77, 0, 0, 0, 0]], rows]
+    rows = [[99, *GROUP_ROW[1:]], [*GROUP_ROW[:7], 1234, *GROUP_ROW[8:]]]
+    report = ["9.0", [[0, 77, *SHARD_ROW[2:]]], rows, *REST]
     assert StatusReport.parse(["status-of", 1, *report]).shards == report[1]
     reply = reply_of(config, {2: report})
     assert [group[b"group"] for group in reply[b"groups"]] == [1, 2]
@@ -226,7 +229,8 @@ def test_a_zone_is_critical_until_the_voters_and_the_replicas_have_left_it(
 ) -> None:
     config = make_config(tmp_path, nodes=4, groups=1)
     plans = {node: NodePlan(node, zone) for node, zone in enumerate("aabc", 1)}
-    shared.set_group(1, GroupCounter.STATE, GroupState.SERVING)
+    for group in (SYSTEM_GROUP, 1):
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
     reports = dict.fromkeys(plans, local_report(shared))
 
     def critical(voters: tuple[int, ...], *, is_moved: bool) -> object:

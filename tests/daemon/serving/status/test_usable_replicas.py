@@ -197,15 +197,6 @@ def test_a_move_from_node_2_to_3_waits_for_indexes(nodes: Nodes, states: str, is
     assert watch.allows(leader, 3, frozenset({2})) == is_allowed
 
 
-@pytest.mark.parametrize("old", [(1, 2), (3,)])
-def test_builds_count_beside_version_0_5(nodes: Nodes, old: tuple[int, ...]) -> None:
-    index(nodes, "built", "built", "building")
-    reports = nodes.reports()
-    for node in old:
-        reports[node][2] = [row[:17] for row in reports[node][2]]
-    assert survival_text(nodes.status(reports)) == "does not survive the loss of node 1, 2"
-
-
 def lag_in_group_0(nodes: Nodes) -> None:
     for _ in range(LAG_SECONDS):
         nodes.second(9, 9, 1, group=0)
@@ -255,17 +246,6 @@ def test_a_replica_that_has_just_started_counts_only_once_all_others_hear_it(nod
     status = nodes.status()
     assert problems_of(status) == ["group 1 lacks a replica"]
     assert groups_that_need(1, status, status) == [0, 1]
-
-
-def test_a_broken_link_to_a_node_of_an_earlier_version_is_noticed(nodes: Nodes) -> None:
-    nodes.broken = {(3, 2)}
-    for _ in range(2):
-        nodes.second(9, 9, 9)
-    reports = nodes.reports()
-    reports[3][2] = [row[:-4] for row in reports[3][2] if row[0]]
-    status = nodes.status(reports)
-    assert "node 3 is cut off from another voter of group 1" in problems_of(status)
-    assert 1 in groups_that_need(1, status, status)
 
 
 def test_the_only_voter_has_a_quorum_whatever_the_map_plans(nodes: Nodes) -> None:

@@ -6,7 +6,6 @@ from typing import Any, cast
 
 import pytest
 
-from rafter_core.features import ADDRESS_SPACE_LEVEL
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.results import OK
 from rafterd.counters import Counter
@@ -78,10 +77,8 @@ def test_neither_a_node_without_a_replica_nor_a_silent_one_stops_a_write() -> No
     assert leader.results([LARGE]) == [OK]
 
 
-def test_other_nodes_are_told_once_the_cluster_has_the_level() -> None:
+def test_other_nodes_are_told() -> None:
     leader = Leader()
-    for level, told in (ADDRESS_SPACE_LEVEL - 1, []), (ADDRESS_SPACE_LEVEL, [2, 3]):
-        leader.state.set_feature_level(level)
-        leader.seconds += VALID_SECONDS
-        leader.space.report()
-        assert leader.told == told
+    leader.seconds += VALID_SECONDS
+    leader.space.report()
+    assert leader.told == [2, 3]

@@ -125,12 +125,14 @@ def test_only_a_full_node_tells_the_leaders_of_its_groups() -> None:
     )
     bench.memory.publish()
     bench.memory.tell_leaders(replicas)
-    assert bench.sent == []
+    assert {item[0] for *_, item in bench.sent} == {"memory-free"}
+    bench.sent.clear()
     bench.memory.count(1, 10 * MIB)
     bench.grow(20 * MIB)
     bench.memory.publish()
     bench.memory.tell_leaders(replicas)
-    assert bench.sent == [(2, 1, Channel.ADMIN, ["memory-full", 1])]
+    told = [each for each in bench.sent if each[3][0] != "memory-free"]
+    assert told == [(2, 1, Channel.ADMIN, ["memory-full", 1])]
 
 
 def test_a_group_that_is_opened_while_a_node_is_full_does_not_grow() -> None:
@@ -256,7 +258,6 @@ def test_caches_shrink_at_the_limit_of_the_machine() -> None:
 
 def test_a_full_node_tells_every_possible_leader_what_it_can_still_hold() -> None:
     bench = Bench(10 * MIB)
-    bench.shared.set_feature_level(3)
     bench.memory.count(1, 10 * MIB)
     bench.memory.publish()
     bench.memory.tell_leaders(cast("list[Replica]", [SimpleNamespace(group=1, leader=1)]))
@@ -265,7 +266,6 @@ def test_a_full_node_tells_every_possible_leader_what_it_can_still_hold() -> Non
 
 def test_a_leader_admits_only_what_its_smallest_replica_can_hold() -> None:
     leader, follower = Bench(800 * MIB), Bench(160 * MIB)
-    follower.shared.set_feature_level(3)
     follower.memory.tell_leaders(cast("list[Replica]", [SimpleNamespace(group=1, leader=2)]))
     receive(leader.memory, 2, 0, [follower.sent[0][3]])
     for group in MEMBERS:
