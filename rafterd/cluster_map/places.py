@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from rafter_kv.replica_placement.zones import leader_rank
-from rafterd.cluster_map.layout import LayoutRecord, Placement
+from rafterd.cluster_map.layout import LayoutRecord, NodePlan, Placement, Stage
 from rafterd.config.schema import Config
 from rafterd.multiraft.placement import SYSTEM_GROUP, group_members, node_of
+
+
+def drained_in(plans: Iterable[NodePlan]) -> set[int]:
+    """Return the nodes that have given up their data, or are giving it up."""
+    return {plan.node for plan in plans if plan.stage is not Stage.SERVING}
 
 
 class Places:
@@ -30,6 +35,8 @@ class Places:
         self.created: Sequence[Sequence[int]] = ()
         self.zones: dict[int, str] = {}
         self.leader_zones: tuple[str, ...] = ()
+        self.on_drained: Callable[[set[int], bool], None] = lambda _nodes, _is_own: None
+        """Is told with each new layout which nodes are drained, and whether this one is."""
 
     def take_created(self, created: Sequence[Sequence[int]]) -> range:
         """Adopt the groups that a committed map has created; return the new ones."""
@@ -54,6 +61,8 @@ class Places:
         self.version = version
         self.zones = {plan.node: plan.zone for plan in layout.plans}
         self.unsettled = [item for item in layout.placements if not item.is_settled]
+        drained = drained_in(layout.plans)
+        self.on_drained(drained, self._node in drained)
         return changed
 
     def members(self, group: int) -> tuple[int, ...]:

@@ -3,6 +3,9 @@
 An odd number of them vote, at most seven: more would make the group slower and hardly safer. The
 voters are spread over the zones, and fewer vote if only that survives the loss of a zone. They
 change in one step, so that no configuration in between is more fragile.
+
+Drained nodes do not vote, since operators expect that their loss does no harm. Only beside two
+serving nodes one of them is the third voter: then the group survives the loss of any one.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from collections.abc import Collection, Sequence
 from rafter_kv.replica_placement.zones import choose_voters, survives_zone_loss
 from rafterd.cluster_map.layout import ForgetNode, Stage
 from rafterd.cluster_map.layout_changes import groups_on, placement_of, zones_of
+from rafterd.cluster_map.places import drained_in
 from rafterd.cluster_map.records import MapState
 from rafterd.multiraft.engine.member_changes import ChooseSuccessor, take_step, transfer, view_of
 from rafterd.multiraft.engine.replica import Replica
@@ -48,9 +52,15 @@ def advance_system_members(
     placement = placement_of(state, SYSTEM_GROUP)
     wanted = {placement.replica_on(node) for node in state.nodes.keys() - leaving}
     gone = [item for item in members.nodes if item not in wanted]
+    drained = drained_in(state.layout.plans.values())
     staying = sorted(
         (item for item in members.nodes if item in wanted),
-        key=lambda item: (item != view.leader, node_of(item) in lost, item in members.learners),
+        key=lambda item: (
+            node_of(item) in drained,
+            item != view.leader,
+            node_of(item) in lost,
+            item in members.learners,
+        ),
     )
     available = [item for item in staying if item in members.voters or item in view.ready]
     joined = [
@@ -60,8 +70,8 @@ def advance_system_members(
     ]
     by_node = zones_of(state)
     zones = {item: by_node[node_of(item)] for item in staying}
-    best = _choose(view, staying, zones)
-    chosen = best if available == staying else _choose(view, available, zones)
+    best = _choose(view, staying, zones, drained)
+    chosen = best if available == staying else _choose(view, available, zones, drained)
     roles: dict[int, str] = {}
     if not gone:
         if joined:
@@ -85,8 +95,14 @@ def advance_system_members(
     return None
 
 
-def _choose(view: View, members: list[int], zones: dict[int, str]) -> list[int]:
-    """Return the best voters. An even number of them stays, unless the zones forbid it."""
+def _choose(view: View, members: list[int], zones: dict[int, str], drained: set[int]) -> list[int]:
+    """Return the best voters. An even number of them stays, unless the zones forbid it.
+
+    The drained nodes are the last of `members`.
+    """
+    serving = sum(node_of(item) not in drained for item in members)
+    if serving:
+        members = members[: 3 if serving == 2 else serving]
     voting = len({*members}.intersection(view.members.voters))
     return choose_voters(members, zones, max(voting, _voters_wanted(len(members))))
 

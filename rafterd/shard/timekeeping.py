@@ -4,6 +4,7 @@ import logging
 from typing import Final
 
 from rafter_core.log_event import LogEvent
+from rafterd.cluster_map.places import Places
 from rafterd.counters import Counter
 from rafterd.kv_service.kv_host import KvHost
 
@@ -17,10 +18,17 @@ ERROR_SECONDS_MIN: Final = 5
 class Timekeeper:
     """`counters` are the shard's own."""
 
-    def __init__(self, host: KvHost, counters: memoryview) -> None:
+    def __init__(self, host: KvHost, places: Places, counters: memoryview) -> None:
+        places.on_drained = self._ignore_clocks
         self._host = host
         self._counters = counters
         self._wrong_seconds = 0
+
+    def _ignore_clocks(self, drained: set[int], is_drained: bool) -> None:
+        """Let the clocks of these nodes no longer count, and those of all others again."""
+        clock = self._host.clock
+        clock.drained, clock.is_drained = drained, is_drained
+        self._host.look_at_clock()
 
     def housekeep(self) -> None:
         """Call it once a second, before the host sends its time."""

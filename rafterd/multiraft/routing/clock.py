@@ -5,13 +5,14 @@ when the monotonic clock showed 0. An epoch is constant until someone sets that 
 
 Nodes exchange their wall-clock times (`time_exchange.py`), and the median counts, so one wrong
 clock among three does no harm. An even number of clocks has two medians. Then the one that is
-nearer to the time in the logs counts.
+nearer to the time in the logs counts. The clocks of drained nodes do not count: they could outvote
+the nodes that have the data.
 
 A clock that jumps counts with its old time for a minute: an operator may be setting it, and it may
 be right again in a moment.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 MILLISECONDS_PER_SECOND: Final = 1000
@@ -50,7 +51,9 @@ class Clock:
         "_own",
         "_polled_epoch_ms",
         "_wall_seconds",
+        "drained",
         "epoch_ms",
+        "is_drained",
         "log_epoch_ms",
         "shown_epoch_ms",
     )
@@ -68,6 +71,10 @@ class Clock:
         """The same, if jumps counted at once."""
         self.log_epoch_ms = -elapsed_ms
         """The epoch of the wall-clock time by this shard's logs. The owner keeps it current."""
+        self.drained: Container[int] = ()
+        """The other nodes whose clocks do not count. The owner keeps it current."""
+        self.is_drained = False
+        """Whether this node's own clock counts only while no other does."""
         self._own = _WallClock(self.epoch_ms, elapsed_ms)
         self._others: dict[int, _WallClock] = {}
         # By node and shard: the epoch of its groups' time, and when it was reported.
@@ -117,13 +124,16 @@ class Clock:
         if not self._others:
             self.epoch_ms, self.shown_epoch_ms = self._own.believed_ms, self._own.shown_ms
             return
-        clocks = [self._own, *self._others.values()]
-        self.epoch_ms = self._median([each.believed_ms for each in clocks])
-        self.shown_epoch_ms = self._median([each.shown_ms for each in clocks])
+        own = self._own
+        clocks = [each for node, each in self._others.items() if node not in self.drained]
+        if not (clocks and self.is_drained):
+            clocks.append(own)
+        self.epoch_ms = self._median(own.believed_ms, [each.believed_ms for each in clocks])
+        self.shown_epoch_ms = self._median(own.shown_ms, [each.shown_ms for each in clocks])
 
-    def _median(self, epochs_ms: list[int]) -> int:
-        """Return the median, or the first epoch, which is this node's, if that is near it."""
-        own_ms, ordered = epochs_ms[0], sorted(epochs_ms)
+    def _median(self, own_ms: int, epochs_ms: list[int]) -> int:
+        """Return the median, or this node's epoch if that is near it."""
+        ordered = sorted(epochs_ms)
         low_ms, high_ms = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
         middle_ms = low_ms
         if low_ms < high_ms:

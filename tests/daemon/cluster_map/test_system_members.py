@@ -131,6 +131,44 @@ def test_a_node_with_replicas_stays_in_the_system_group() -> None:
     assert system.membership == Membership((1, 2, 3))
 
 
+def drain(state: MapState, *nodes: int) -> MapState:
+    return do(state, *(StageNode(node, Stage.DRAINING) for node in nodes))
+
+
+@pytest.mark.parametrize(
+    ("drained", "voters"),
+    [
+        ((4, 5, 6, 7), (1, 2, 3)),
+        ((1, 2, 3, 4), (5, 6, 7)),
+        ((6, 7), (1, 2, 3, 4, 5)),
+        ((3, 4, 5, 6, 7), (1, 2, 3)),
+        ((2, 3, 4, 5, 6, 7), (1,)),
+    ],
+)
+def test_drained_nodes_vote_only_as_the_third_and_again_once_they_serve(
+    drained: tuple[int, ...], voters: tuple[int, ...]
+) -> None:
+    nodes = (*range(1, 8),)
+    system = System(7, Membership(nodes))
+    system.work(drain(map_of(*nodes), *drained))
+    assert system.membership.voters == voters
+    assert sorted(system.membership.nodes) == [*nodes]
+    system.work(map_of(*nodes))
+    assert system.membership == Membership(nodes)
+
+
+def test_a_drained_node_keeps_its_vote_until_the_node_that_takes_it_is_up() -> None:
+    system = System(4, Membership((1, 2, 3), learners=(4,)))
+    system.cluster.down.add(4)
+    system.work(map_of(1, 2, 3, 4))
+    state = drain(map_of(1, 2, 3, 4), 3)
+    system.work(state)
+    assert system.membership.voters == (1, 2, 3)
+    system.cluster.down.clear()
+    system.work(state)
+    assert system.membership.voters == (1, 2, 4)
+
+
 def zoned(zones: dict[int, str]) -> tuple[System, MapState]:
     """Return a new cluster, whose first seven nodes vote."""
     nodes = (*zones,)
