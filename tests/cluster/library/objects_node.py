@@ -102,6 +102,7 @@ def serve(me, first_port, directory):
         for number, make in enumerate(makes, 1):
             with contextlib.suppress(GroupFailed):
                 node.create_group(number, make)
+        print(flush=True)
         sys.stdin.read()
 
 

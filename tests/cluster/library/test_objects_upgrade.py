@@ -41,6 +41,7 @@ class Nodes:
             n: stack.enter_context(NodeClient(self.directory / f"s{n}")) for n in (1, 2, 3)
         }
         self.running = {node: self.start(self.old, node) for node in self.clients}
+        assert all(each.stdout.readline() for each in self.running.values()), "all members vote"
 
     def start(self, code, node, *more, stderr=None, **settings):
         variables = {"FIRST_LEVEL": str(self.level), "SETTINGS": json.dumps(settings)}
