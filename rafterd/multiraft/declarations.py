@@ -36,7 +36,7 @@ class Flag(NamedTuple):
 
 
 class Variable(NamedTuple):
-    """A second environment variable. It has no `__`, so that older versions ignore it."""
+    """A second, shorter environment variable."""
 
     name: str
 

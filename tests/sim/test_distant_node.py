@@ -12,7 +12,7 @@ import pytest
 from tests.nemesis.clients import Connection
 from tests.sim.load import Application
 from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import ask, hold_at, let_pass, scripted, send
+from tests.sim.scripted import ask, let_pass, scripted, send
 from tests.sim.simulation import Cluster
 
 DELAY_SECONDS = 0.1
@@ -109,15 +109,14 @@ def test_a_script_does_not_wait_for_the_messages_of_others_in_its_commit(
 
 @pytest.mark.parametrize("is_relocated", [False, True])
 @pytest.mark.parametrize("is_atomic", [False, True])
-def test_several_scripts_wait_only_for_their_own_messages_even_at_level_6(
+def test_several_scripts_wait_only_for_their_own_messages(
     is_atomic: bool, is_relocated: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _node, _point: False)
-    hold_at(monkeypatch, 6)
     quiet = b"redis.call('INCR',KEYS[1]);redis.call('INCR',KEYS[2])"
     calls = b" for i=1,9 do redis.call('STRLEN','{c}large') end" if is_relocated else b""
     key = b"c" if is_relocated else b"b"
-    with with_distant_node(2, **{"cluster.hold_upgrade": True}) as (cluster, near, far):
+    with with_distant_node(2) as (cluster, near, far):
         subscribe(cluster, far)
         ask(cluster, near, "SETRANGE {c}large 20000 x", "GET b")
         publishers, others = (Application(cluster, name, node=near) for name in "po")

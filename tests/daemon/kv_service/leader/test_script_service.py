@@ -124,7 +124,6 @@ def test_an_evaluation_ends_with_the_leadership_and_leaves_nothing() -> None:
 
 def test_large_effects_are_proposed_in_pieces_before_any_later_write() -> None:
     bench = ScriptBench()
-    bench.machine.has_new_formats = lambda: True
     bench.send("a", LARGE)
     bench.send("b", script("return redis.call('APPEND', 'large', 'x')"), origin=B)
     assert bench.settle() == {"a": OK, "b": ENTRY_BYTES_MAX + 2}

@@ -19,7 +19,6 @@ SET = [b"SET", b"k", VALUE]
 
 def leader(**config: Any) -> Bench:
     bench = Bench(**config)
-    bench.machine.has_new_formats = lambda: True
     return bench.lead()
 
 
