@@ -126,8 +126,6 @@ class Shard(RoundScheduler):
             random.Random(cluster.generator.random()),
         )
         machine = KeyValueMachine()
-        machine.has_new_formats = lambda: cluster.routers_level >= 1
-        machine.feature_level = lambda: cluster.routers_level
         words = self.shared.group_words(group)
         replica = Replica(group, node, machine, hard_state, words, self.shared.set_route)
         service = KvService(
@@ -284,7 +282,6 @@ class Cluster:
 
     def __init__(self, seed: int, shards: dict[int, int], members: dict[int, tuple[int, ...]]):
         self.generator = random.Random(seed)
-        self.routers_level = FEATURE_LEVEL
         self.members = members
         self.fabric = Fabric(shards, self.generator)
         self.fabric.delay_steps_max = self.generator.choice((1, 2, 4))
@@ -307,7 +304,7 @@ class Cluster:
     def start(self, node: int) -> None:
         count = self.fabric.shards[node]
         shared = SharedState(count, len(self.members))
-        shared.set_feature_level(self.routers_level)
+        shared.set_feature_level(FEATURE_LEVEL)
         for shard in range(count):
             self.shards[node, shard] = Shard(self, (node, shard), shared)
 

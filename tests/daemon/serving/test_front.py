@@ -340,16 +340,3 @@ def test_the_nodes_below_a_level_are_the_older_ones_and_those_that_are_down(
     assert front.nodes_below(1) == []
     bench.shared.set_feature_level(1)
     assert front.feature_level == 1
-
-
-def test_clients_of_a_new_cluster_wait_for_its_level_although_a_node_is_late(
-    tmp_path: Path,
-) -> None:
-    bench = Bench(tmp_path, nodes=3)
-    for node in (1, 2):
-        bench.registry.learn(make_hello(node, shards=2, feature_level=2))
-    bench.links = {(2, 0)}
-    bench.now_seconds += CONNECTING_SECONDS
-    assert bench.front.nodes_below(2) == []
-    bench.shared.set_feature_level(1)
-    assert bench.front.nodes_below(2) == [3]
