@@ -45,7 +45,6 @@ def _seconds(keyspace: KeySpace, commands: list[list[bytes]]) -> float:
 
 def _filled() -> KeySpace:
     keyspace, draw = Databases().first, random.Random(1)
-    keyspace.may_pack_densely = True
     for name in (b"a", b"b", b"c"):
         keyspace.put(name, draw.randbytes(100_000))
         keyspace.put(b"h" + name, b"HYLL".ljust(16 + 12288, b"\0"))

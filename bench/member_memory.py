@@ -55,7 +55,6 @@ def commands(kind: str, size: int, length: int) -> Iterator[list[bytes]]:
 def rafter_bytes(filling: list[list[bytes]]) -> int:
     """Return the memory of the key once it is idle."""
     keyspace, key = KeySpace(), filling[0][1]
-    keyspace.may_pack_densely = True
     for command in filling:
         result = OPERATIONS[command[0]](keyspace, command, _NOW_MS)
         if isinstance(result, LongCommand):

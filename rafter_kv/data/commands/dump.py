@@ -172,7 +172,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     # Such an entry fails as when it was first applied, before its type existed.
     is_too_early = level >= ENTRY_RULES_LEVEL and level > entry_level(keyspace)
     try:
-        value = _small_value(payload, keyspace.may_pack_densely)
+        value = _small_value(payload)
         if value is None:
             value = yield from _loaded(payload, options.get(AHEAD, 0), has_new_options(keyspace))
     except RdbError as error:
@@ -207,15 +207,15 @@ def _refusal(error: RdbError, payload: bytes, is_too_early: bool) -> str:
     return _BINARY_DOCUMENT if isinstance(error, UnreadEncodingError) else _BAD_DATA
 
 
-def _small_value(payload: bytes, may_be_dense: bool) -> Value | None:
+def _small_value(payload: bytes) -> Value | None:
     """Return a short string or a small hash, which need no slices. Raises RdbError."""
     if not 0 < len(payload) <= _WHOLE_BYTES_MAX or payload[0] != ValueType.STRING:
-        return _small_hash(payload, may_be_dense)
+        return _small_hash(payload)
     text = load(payload)
     return text if isinstance(text, bytes) else None
 
 
-def _small_hash(payload: bytes, may_be_dense: bool) -> PackedCollection | None:
+def _small_hash(payload: bytes) -> PackedCollection | None:
     """Return a small, valid hash in its packed form, without building it first. Raises RdbError."""
     pairs = load_pairs(payload) if len(payload) <= _PACKED_PAYLOAD_BYTES_MAX else []
     count = len({pairs[at] for at in range(0, len(pairs), 2)})
@@ -226,7 +226,7 @@ def _small_hash(payload: bytes, may_be_dense: bool) -> PackedCollection | None:
         return PackedCollection(EMPTY_HASH.number, data)
     if len(data) > PACKED_BYTES_MAX:
         return None
-    data = as_dense(data, OF_TABLE) if may_be_dense else data
+    data = as_dense(data, OF_TABLE)
     return PackedCollection(EMPTY_HASH.number, bytes(memoryview(data)))  # no spare capacity
 
 

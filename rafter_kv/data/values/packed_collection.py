@@ -86,7 +86,7 @@ def type_of(value: Value) -> DataType[Any, Any]:
 
 
 def pack(value: Collection, may_be_dense: bool = False) -> PackedCollection | None:
-    """Return a small collection packed, None for a large one. Older nodes read no dense array."""
+    """Return a small collection packed, None for a large one."""
     number = NUMBERS.get(type(value))
     if number is None or not value.is_packable:
         return None

@@ -18,7 +18,6 @@ def test_it_has_the_same_reply_bytes_and_memory(line: str) -> None:
     draw, packed_at_once = random.Random(1), 0
     for _ in range(100):
         whole, single = Documents(), Documents()
-        whole.keyspace.may_pack_densely = single.keyspace.may_pack_densely = True
         members = draw.choices(MEMBERS, k=draw.choice([2, 3, 4, 9, 24, 25]))
         items = [[draw.choice(SCORES), each] if "Z" in line else [each] for each in members]
         replies = [single.run(line, *item) for item in items]
@@ -39,6 +38,5 @@ def test_it_has_the_same_reply_bytes_and_memory(line: str) -> None:
 @pytest.mark.parametrize("line", ["RPUSH k a b", "SADD k a b", "ZADD k 1 a 2 b"])
 def test_it_does_not_inherit_the_deadline_of_an_expired_key(line: str) -> None:
     keys = Documents()
-    keys.keyspace.may_pack_densely = True
     keys.keyspace.put(b"k", b"old", deadline_ms=1)
     assert (keys.run(line), keys.run("TTL k"), keys.keyspace.expired) == (2, -1, 1)

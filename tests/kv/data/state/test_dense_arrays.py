@@ -9,15 +9,14 @@ from rafter_kv.data.state.snapshots import (
     write_image,
 )
 from rafter_kv.data.values.packed_array import is_dense
-from rafter_kv.data.values.packed_collection import PackedCollection
+from rafter_kv.data.values.packed_collection import PackedCollection, pack
 from rafter_kv.data.values.set_value import SetValue
 
 MEMBERS = [b"%d" % number for number in range(100_000, 100_020)]
 
 
-def rested(may_pack_densely: bool) -> Databases:
+def rested() -> Databases:
     databases = Databases()
-    databases.first.may_pack_densely = may_pack_densely
     databases.first.put(b"key", SetValue(MEMBERS))
     while databases.first.rest():
         pass
@@ -37,17 +36,14 @@ def image(databases: Databases) -> bytes:
     return data
 
 
-def test_a_keyspace_packs_densely_only_once_it_may() -> None:
-    assert not Databases().first.may_pack_densely
-    assert [is_dense(stored(rested(each)).data) for each in (False, True)] == [False, True]
-
-
-def test_digests_do_not_show_the_form() -> None:
-    plain, dense = rested(False), rested(True)
-    assert collection_digest(stored(plain), 1) == collection_digest(stored(dense), 1)
+def test_a_keyspace_packs_numbers_densely_and_digests_do_not_show_the_form() -> None:
+    plain, dense = pack(SetValue(MEMBERS)), stored(rested())
+    assert plain is not None
+    assert (is_dense(plain.data), is_dense(dense.data)) == (False, True)
+    assert collection_digest(plain, 1) == collection_digest(dense, 1)
 
 
 def test_a_dense_array_survives_a_snapshot() -> None:
     reader = ImageReader()
-    reader.read([image(rested(True))])
+    reader.read([image(rested())])
     assert [*stored(reader.databases).image_parts()] == [[1, *MEMBERS]]

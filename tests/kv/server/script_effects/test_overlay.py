@@ -228,11 +228,9 @@ def test_deadlines_of_an_idle_hash_change_only_in_the_overlay() -> None:
     compare(steps[:1], steps[1:4], steps[4:], steps[2:])
 
 
-@pytest.mark.parametrize("may_be_dense", [False, True])
-def test_an_overlay_packs_numbers_in_binary_only_if_its_base_does(may_be_dense: bool) -> None:
+def test_an_overlay_packs_numbers_in_binary_as_its_base_does() -> None:
     state, keys = State(), [b"%d" % number for number in range(200)]
     keyspace = state.machine.databases.first
-    keyspace.may_pack_densely = may_be_dense
     for key in keys:
         state.run((b"SADD", key, *[b"100%03d" % number for number in range(200)]), 0)
     for _ in range(20):
@@ -242,7 +240,7 @@ def test_an_overlay_packs_numbers_in_binary_only_if_its_base_does(may_be_dense: 
         assert run(overlay, (b"SREM", key, b"100007")) == 1
     values = [overlay._layer(0).keyspace.table.get(key) for key in keys]
     forms = {is_dense(value.data) for value in values if isinstance(value, PackedCollection)}
-    assert forms == {may_be_dense}
+    assert forms == {True}
 
 
 def test_a_long_value_is_recorded_in_the_same_format_and_replayed_in_many_steps() -> None:
