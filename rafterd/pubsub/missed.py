@@ -51,7 +51,7 @@ class Missed:
         """Record a message to any channel that begins with a prefix."""
         known, known_seconds = self.prefixes.popitem() if self.prefixes else (prefix, seconds)
         if not prefix.startswith(known):
-            known = commonprefix([known, prefix])  # noqa: RUF071 - these are no paths
+            known = commonprefix([known, prefix]) or b""  # noqa: RUF071 - these are no paths
         self.prefixes[known] = max(known_seconds, seconds)
 
     def merge(self, other: Missed) -> None:

@@ -57,7 +57,7 @@ class FakeSocket:
     def getsockopt(self, level: int, option: int, length: int = 0) -> bytes:
         """Return the first byte of TCP_INFO, the state. Raises OSError for anything else."""
         if (level, length) == (socket.IPPROTO_TCP, 1) and option == socket.TCP_INFO:
-            return _CLOSE_WAIT if self._transport.has_unread_end() else _ESTABLISHED
+            return _CLOSE_WAIT if self._transport.has_end_arrived else _ESTABLISHED
         raise OSError("not available on a simulated socket")
 
     def fileno(self) -> int:
@@ -83,6 +83,8 @@ class SimTransport(asyncio.Transport):
         self.user_timeout_seconds: float | None = None
         self.is_broken = False
         """Nothing arrives here any more."""
+        self.has_end_arrived = False
+        """Whether the end of the stream is here, read or not."""
         self.arrives_at = 0.0
         """When the newest thing that was sent to here arrives: nothing overtakes it."""
         self.held: deque[bytes | None] = deque()
@@ -237,12 +239,9 @@ class SimTransport(asyncio.Transport):
         if self._is_lost or self.is_broken:
             return
         self._arrived.append(data)
+        self.has_end_arrived |= data is None
         if self.loop is not None and len(self._arrived) == 1:
             self.loop.call_soon(self._read)
-
-    def has_unread_end(self) -> bool:
-        """Return whether the end of the stream has arrived, and waits to be read."""
-        return None in self._arrived
 
     def _read(self) -> None:
         while self._arrived and self._is_reading and not self._is_lost:

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.server.front_end.overload.patience import TIMEOUT_SECONDS_MIN
+
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
@@ -20,7 +22,10 @@ _CHECK_SECONDS: Final = 0.5
 """A full write buffer is checked at intervals that grow from the first to this."""
 _TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
 """From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
+_TCP_TIMES: Final = struct.Struct("=B43xI8xI")
+"""From the same: the state, and the milliseconds since the last sent data and received segment."""
 _TCP_ESTABLISHED: Final = b"\x01"
+_TCP_CLOSE_WAIT: Final = 8
 
 
 class ClientWatch:
@@ -138,22 +143,26 @@ class ClientWatch:
 
     def taken_bytes(self, written_bytes: int) -> int:
         """Return how much the client has received, of so many bytes that were written."""
-        info = self._tcp_info()
+        info = self._tcp_info(_TCP_INFO)
         return written_bytes - self.transport.get_write_buffer_size() if info is None else info[1]
 
     def _has_received(self) -> bool:
         """Return whether the client received bytes since the last call, and more are pending."""
         buffered_bytes = self.transport.get_write_buffer_size()
-        unacknowledged, taken_bytes, unsent_bytes = self._tcp_info() or (0, -buffered_bytes, 0)
+        unacknowledged, taken_bytes, unsent_bytes = self._tcp_info(_TCP_INFO) or (
+            0,
+            -buffered_bytes,
+            0,
+        )
         is_progress = taken_bytes != self._taken_bytes
         self._taken_bytes = taken_bytes
         return is_progress and bool(buffered_bytes or unsent_bytes or unacknowledged)
 
-    def _tcp_info(self) -> tuple[int, ...] | None:
-        """Return the fields of `_TCP_INFO`; None without TCP, or on an old system."""
+    def _tcp_info(self, layout: struct.Struct) -> tuple[int, ...] | None:
+        """Return some fields of TCP_INFO; None without TCP, or on an old system."""
         try:
-            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            return _TCP_INFO.unpack(info)
+            info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, layout.size)
+            return layout.unpack(info)
         except (OSError, struct.error):
             return None
 
@@ -172,6 +181,13 @@ class ClientWatch:
             poll.register(self._socket(), select.POLLRDHUP)
             return bool(poll.poll(0))
         return state != _TCP_ESTABLISHED
+
+    def is_stale(self, away_seconds: float) -> bool:
+        """See `ClientConnection.drop_if_stale`. The system knows what preceded the accept."""
+        state, sent_ms, heard_ms = self._tcp_info(_TCP_TIMES) or (0, 0, 0)
+        if state == _TCP_CLOSE_WAIT and sent_ms - heard_ms < 1000 * TIMEOUT_SECONDS_MIN:
+            return False  # it has sent and closed without waiting
+        return sent_ms >= 1000 * away_seconds or self.has_closed()
 
     def _socket(self) -> socket.socket:
         found: socket.socket = self.transport.get_extra_info("socket")

@@ -14,7 +14,7 @@ ROUNDS = 3
 
 
 def test_a_leader_that_was_stopped_reads_what_was_written_meanwhile(tmp_path: Path) -> None:
-    extra = {"raft": 'read_mode = "lease"'}
+    extra = {"raft": 'read_mode = "lease"', "client": "close_when_cut_off = false"}
     with running_cluster(tmp_path, 3, groups=1, extra=extra) as cluster:
         for number in range(ROUNDS):
             leader = cluster[wait_for(lambda: cluster.leader_of(1), "the group has a leader")]

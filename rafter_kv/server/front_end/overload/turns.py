@@ -23,7 +23,9 @@ class Turns:
         "_has_iterated",
         "_slices",
         "_waiting",
+        "due_seconds",
         "now_seconds",
+        "on_overdue",
         "standing_seconds",
     )
 
@@ -35,6 +37,9 @@ class Turns:
         """The time that `is_over` has last read."""
         self.standing_seconds = 0.0
         """The expected wait for a turn, or 0 if that is short."""
+        self.due_seconds = float("inf")
+        """From this time on, all work waits until `on_overdue` has postponed it."""
+        self.on_overdue: Callable[[], None] | None = None
         self._action_seconds = 0.0  # between two actions, while others wait
         self._end_seconds = 0.0
         self._has_iterated = True  # since the turn began
@@ -50,7 +55,7 @@ class Turns:
         self.now_seconds = self._clock()
         if self.now_seconds <= self._end_seconds:
             return False
-        if not self._has_iterated:
+        if not self._has_iterated or self.now_seconds > self.due_seconds:
             return True
         self._begin()
         return False
@@ -62,8 +67,13 @@ class Turns:
         if self._has_iterated:
             self._begin()
 
+    def catch_up(self) -> None:
+        """Call `on_overdue` if `due_seconds` has passed."""
+        if self.on_overdue is not None and self._clock() > self.due_seconds:
+            self.on_overdue()
+
     def _begin(self) -> None:
-        self._end_seconds = self._clock() + CLIENTS_TURN_SECONDS
+        self._end_seconds = min(self._clock() + CLIENTS_TURN_SECONDS, self.due_seconds)
         self._has_iterated = False
         self._slices.call_soon(self._iterated)
 
@@ -71,6 +81,7 @@ class Turns:
         self._has_iterated = True
         waiting, count, last_end_seconds = self._waiting, 0, self._end_seconds
         if waiting:
+            self.catch_up()
             self._begin()
         while waiting and not self.is_over():
             waiting.popleft()()

@@ -7,6 +7,8 @@ import contextlib
 import socket
 import struct
 from collections.abc import Callable, Iterator
+from math import inf
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -16,6 +18,7 @@ from rafter_kv.server.connection.client_watch import ClientWatch
 from rafter_kv.server.connection.connection import RespConnection
 from rafter_kv.server.front_end.front_end import ClientLimits
 from tests.kv.fake_front_end import FakeFrontEnd
+from tests.support.waiting import wait_for
 
 
 class Client:
@@ -230,3 +233,42 @@ def test_a_close_is_seen_behind_unread_input(family: socket.AddressFamily) -> No
             far_end.close()
             own_end.recv(64, socket.MSG_PEEK | socket.MSG_WAITALL)  # until the close arrives
             assert watch.has_closed()
+
+
+OPEN, RESET, CLOSED = 1, 7, 8
+
+
+def is_stale_by(stream, away_seconds):
+    client = Client(idle_seconds=0)
+    with client.own_end, client.far_end:
+        client.get_extra_info = lambda _name: stream
+        return client.watch().is_stale(away_seconds)
+
+
+@pytest.mark.parametrize(
+    ("state", "sent_ms", "heard_ms", "away_seconds", "is_stale"),
+    [
+        (OPEN, 9000, 9000, inf, False),
+        (OPEN, 9000, 9000, 5.8, True),
+        (OPEN, 5000, 5000, 5.8, False),
+        (CLOSED, 3000, 1000, inf, True),
+        (CLOSED, 9000, 8990, 5.8, False),
+        (RESET, 3000, 3000, inf, True),
+    ],
+)
+def test_a_client_is_stale_if_it_has_left_after_waiting_or_has_heard_nothing_for_long(
+    state, sent_ms, heard_ms, away_seconds, is_stale
+):
+    info = struct.pack("=B43xI8xI", state, sent_ms, heard_ms)
+    stream = SimpleNamespace(getsockopt=lambda _level, _option, size: info[:size])
+    assert is_stale_by(stream, away_seconds) == is_stale
+
+
+def test_the_system_reports_how_long_an_open_connection_has_heard_nothing():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()),
+        listener.accept()[0] as stream,
+    ):
+        wait_for(lambda: is_stale_by(stream, 0.05))
+        assert not is_stale_by(stream, 3600.0)

@@ -1,0 +1,128 @@
+"""A node that has stood still runs no command that its client has given up."""
+
+import asyncio
+import dataclasses
+
+import pytest
+
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, let_pass, scripted
+
+SHORT_SECONDS, LONG_SECONDS = 2.0, 7.0
+
+
+class Client(asyncio.Protocol):
+    def __init__(self, cluster, node):
+        self.received, self.is_closed = b"", False
+        self._loop = loop = cluster._make_loop("of a client")
+        loop.create_task(
+            loop.create_connection(lambda: self, cluster.nodes[node].host, CLIENT_PORT)
+        )
+        let_pass(cluster, 0.05)
+
+    def connection_made(self, transport):
+        self._transport = transport
+
+    def data_received(self, data):
+        self.received += data
+
+    def connection_lost(self, _error):
+        self.is_closed = True
+
+    def send(self, line):
+        self._loop.enter(lambda: self._transport.write(line.encode() + b"\r\n"))
+
+    def close(self):
+        self._loop.enter(self._transport.close)
+
+
+def freeze(cluster, node, seconds):
+    for loop in cluster.nodes[node].loops:
+        loop.pause(seconds)
+
+
+def roles(cluster, is_leader):
+    """Return the node to freeze, and another."""
+    [(leader, _)] = cluster._leader(1)
+    frozen = leader if is_leader else leader % 3 + 1
+    return frozen, frozen % 3 + 1
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_only_the_commands_of_clients_that_still_wait_run_after_a_short_standstill(is_leader):
+    with scripted() as cluster:
+        frozen, other = roles(cluster, is_leader)
+        gone, patient = Client(cluster, frozen), Client(cluster, frozen)
+        freeze(cluster, frozen, SHORT_SECONDS)
+        unaccepted = Client(cluster, frozen)
+        for client in (gone, unaccepted):
+            client.send("SET order pending\r\nMULTI\r\nINCR gone\r\nEXEC")
+        patient.send("INCR patient")
+        let_pass(cluster, 0.5)
+        gone.close()
+        unaccepted.close()
+        assert ask(cluster, other, "SET order paid") == ["OK"]
+        let_pass(cluster, SHORT_SECONDS + 1)
+        assert ask(cluster, other, "GET order", "GET gone") == ["paid", "None"]
+        assert (patient.received, patient.is_closed) == (b":1\r\n", False)
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_all_clients_are_disconnected_after_a_long_standstill(is_leader):
+    with scripted() as cluster:
+        frozen, other = roles(cluster, is_leader)
+        writer, idle, worker = (Client(cluster, frozen) for _ in range(3))
+        worker.send("BLPOP jobs 0")
+        let_pass(cluster, 0.1)
+        freeze(cluster, frozen, LONG_SECONDS)
+        writer.send("SET order pending")
+        assert ask(cluster, other, "SET order paid") == ["OK"]
+        let_pass(cluster, LONG_SECONDS + 1)
+        assert all(each.is_closed and not each.received for each in (writer, idle, worker))
+        assert ask(cluster, frozen, "GET order") == ["paid"]
+
+
+def test_a_write_in_flight_is_not_sent_again_after_a_long_standstill():
+    with scripted() as cluster:
+        frozen, other = roles(cluster, is_leader=True)
+        writer = Client(cluster, frozen)
+        hosts = [node.host for number, node in cluster.nodes.items() if number != frozen]
+        for host in hosts:
+            cluster.network.cut(cluster.nodes[frozen].host, host)
+        writer.send("SET order pending")
+        let_pass(cluster, 0.05)
+        freeze(cluster, frozen, LONG_SECONDS)
+        let_pass(cluster, 0.5)
+        writer.close()
+        assert ask(cluster, other, "SET order paid") == ["OK"]
+        for host in hosts:
+            cluster.network.heal(cluster.nodes[frozen].host, host)
+        let_pass(cluster, LONG_SECONDS + 1)
+        assert ask(cluster, other, "GET order") == ["paid"]
+
+
+def test_a_shard_that_was_computing_keeps_its_clients():
+    with scripted() as cluster:
+        busy, _ = roles(cluster, is_leader=True)
+        watch = cluster.nodes[busy].shards[0].services._sentinel._cut_off
+        watch._environment = dataclasses.replace(
+            watch._environment, cpu_seconds=lambda: cluster.world.now
+        )
+        client = Client(cluster, busy)
+        let_pass(cluster, 0.2)
+        freeze(cluster, busy, LONG_SECONDS)
+        client.send("INCR count")
+        let_pass(cluster, LONG_SECONDS + 1)
+        assert (client.received, client.is_closed) == (b":1\r\n", False)
+
+
+def test_a_single_node_drops_nothing():
+    with scripted(nodes=1) as cluster:
+        gone, patient = Client(cluster, 1), Client(cluster, 1)
+        freeze(cluster, 1, LONG_SECONDS)
+        gone.send("INCR count")
+        let_pass(cluster, 1.0)
+        gone.close()
+        let_pass(cluster, LONG_SECONDS)
+        assert ask(cluster, 1, "GET count") == ["1"]
+        assert not patient.is_closed
