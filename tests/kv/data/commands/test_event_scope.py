@@ -21,13 +21,11 @@ def test_enclosed_writes_emit_the_named_events_or_their_own_once(
     assert [event for _, event in messages] == emitted
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_only_the_server_sends_it_and_only_from_level_2_on(level: int) -> None:
+def test_only_the_server_sends_it() -> None:
     front_end = FakeFrontEnd(1)
-    front_end.feature_level = level
     with serving(front_end) as server, RawClient(server.port) as client:
         assert client.command(EVENTS, b"k", b"BEGIN").startswith(b"-ERR unknown command")
         script = b"return redis.call('RAFTER.EVENTS', 'k', 'BEGIN')"
         assert client.command(b"EVAL", script, b"0").startswith(b"-ERR")
         assert client.command(b"RPUSH", b"k", *[b"x"] * 600) == b":600\r\n"
-    assert any(command[0] == EVENTS for _, command, _ in front_end.submitted) == (level == 2)
+    assert any(command[0] == EVENTS for _, command, _ in front_end.submitted)

@@ -12,13 +12,11 @@ REFUSED = "-ERR DUMP payload version or checksum are wrong"
 RESTORE = [b"@3", b"RESTORE", b"k", b"0", sealed(b"\x00\x01a", version=14)]
 
 
-@pytest.mark.parametrize(("level", "expected"), [(1, REFUSED), (2, "+OK")])
-def test_only_a_leader_at_level_2_gets_a_newer_payload_applied(level: int, expected: str) -> None:
+def test_a_newer_payload_is_applied_only_once_a_leader_has_admitted_it() -> None:
     group = Group()
-    group.machine.feature_level = lambda: level
     assert group.run(RESTORE) == REFUSED, "as in the log of an older version"
     (command,) = finish(group.machine.admit(Batch(1, 1, 1, 1, [RESTORE]), [])).commands
-    assert group.run(command) == expected
+    assert group.run(command) == "+OK"
 
 
 def test_newer_dumps_of_functions_are_not_restored_from_the_log() -> None:

@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.rdb.payload import dump, load
 from rafter_kv.data.rdb.values import StreamData, before_redis_8
 from rafter_kv.results import SYNTAX_ERROR
@@ -81,10 +80,8 @@ def test_older_log_entries_refuse_the_options_again() -> None:
     assert group("XPENDING s g")[3] == [[b"", b"2"], [b"a", b"1"]]
 
 
-@pytest.mark.parametrize("level", [3, 4, FEATURE_LEVEL])
-def test_the_state_survives_a_snapshot(level: int) -> None:
+def test_the_state_survives_a_snapshot() -> None:
     group, other = Group(USED), Group()
-    group.machine.feature_level = lambda: level
     chunks = group.machine.save_snapshot(group.machine.prepare_snapshot())
     other.machine.recover_from_snapshot(chunks)
     other.index = group.index

@@ -17,7 +17,6 @@ from tests.kv.data.machine.kit import Log, apply, read, restored, write
 
 def with_a_pending_change(is_leader=True):
     machine, log = KeyValueMachine(), Log()
-    machine.feature_level = lambda: 3
     batch = log.batch(b"SET a 1", b"SET s blocked", b"SET a 2")
     definition = FeedDefinition(0, b"s", b"a*", "A", True, 10, 0).pack()
     create = [b"RAFTER.FEEDCREATE", definition, b"7", b"0", b"1", initial_table(1).pack()]
