@@ -11,7 +11,7 @@ and is not older than the confirmation.
 | A link or a queue is full, or a link breaks under unconfirmed messages | `publications.py` |
 | A subscription was confirmed before a silent shard had heard of it | `OthersInterest.skipped` |
 | A leader is gone, and may not have published the messages of its entries | `unheard.py` |
-| A link with a node breaks whose version tells no gaps | `Gaps.link_changed` |
+| A broken link returns, to a node whose version tells no gaps | `Gaps.link_changed` |
 
 The death of a node is no gap in itself. That is why subscribers have no leases like those of
 `caches.py`: a lease ends at every failover, which costs a cache only its content.
@@ -124,10 +124,13 @@ class Gaps:
         if not is_up:
             self.requests.link_lost(peer)
             self._lost_seconds[node] = self._now_seconds()
-        is_old = not self._peers.tells_gaps(node)
-        if is_old and (not is_up or peer in self._lost_old):
+        if self._peers.tells_gaps(node):
+            self._lost_old.discard(peer)  # with another version, it has only been restarted
+        elif not is_up:
+            self._lost_old.add(peer)
+        elif peer in self._lost_old:
+            self._lost_old.remove(peer)
             self._report_here(Missed(prefixes={b"": self._now_seconds()}))
-        (self._lost_old.add if is_old and not is_up else self._lost_old.discard)(peer)
 
     def flush(self) -> None:
         """Tell the shards that are within reach."""

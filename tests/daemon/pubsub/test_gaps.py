@@ -167,21 +167,21 @@ def test_subscribing_to_a_busy_channel_closes_nothing():
     assert not any(each.is_closed for each in clients)
 
 
-def test_a_node_of_the_last_release_gets_no_new_item_and_each_lost_link_with_it_is_a_gap():
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_an_interrupted_link_to_the_last_release_is_a_gap_unless_the_node_was_upgraded(is_upgraded):
     world = World(NODES, old=(1,))
     subscribe(world, (1, 0))
-    first = subscribe(world, (2, 1))
+    client = subscribe(world, (2, 1))
     for place in world.shards:
         publish(world, place)
-    assert not first.is_closed
     separate(world, 1, 2)
-    assert first.is_closed
-    second = subscribe(world, (2, 1))
     publish(world, (2, 0))
-    assert not second.is_closed
-    heal(world)
-    assert second.is_closed
+    assert not client.is_closed
     assert all(item[0] < Item.GAP for at, to, item in world.take_posted() if at[0] != to[0] == 1)
+    if is_upgraded:
+        world.old = ()
+    heal(world)
+    assert client.is_closed != is_upgraded
 
 
 def test_a_cluster_without_subscribers_exchanges_nothing():
