@@ -214,7 +214,10 @@ def test_subscribers_add_no_connections_between_nodes(tmp_path: Path) -> None:
             subscribe(stack, port, "news")
         wait_until_all_hear(ports, len(ports))
         assert count_connections(cluster) <= 2 * (3 * 4 - 2)
+        subscribe(stack, ports[-1], "last")
         os.kill(cluster[2].shard_pids()[-1], signal.SIGKILL)
+        with connect(ports[3]) as partner:  # a message in a broken link would close subscribers
+            wait_for(lambda: partner.publish("last", "x") == 0, "the link is down")
         wait_until_all_hear(ports[:4], len(ports) - 1)
 
 
