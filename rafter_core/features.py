@@ -98,3 +98,4 @@ STOP_WORDS_LEVEL: Final = 8  # a field clause of only stop words restricts the r
 JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplies its visits
 STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its founders support that
 GAPS_LEVEL: Final = 8  # shards report lost Pub/Sub messages, if both nodes support it
+GUESTS_LEVEL: Final = 8  # nodes accept gateways

@@ -8,6 +8,8 @@ vanished, but neither a middlebox that acknowledges data and drops it, nor a pro
 import asyncio
 from typing import Protocol
 
+from rafter_transport.limits import GUEST_IDLE_SECONDS
+
 KEEPALIVE = b"\x90"
 """A payload without channels. A version that does not know keepalives finds no items in it."""
 KEEPALIVE_SECONDS = 1.0
@@ -45,11 +47,18 @@ class Liveness:
                  "_timer")  # fmt: skip
 
     def __init__(
-        self, link: WatchedLink, idle_seconds: float, loop: asyncio.AbstractEventLoop
+        self,
+        link: WatchedLink,
+        idle_seconds: float,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        is_guest: bool = False,
     ) -> None:
         self._link = link
-        self._idle_seconds = idle_seconds
-        self._interval_seconds = min(KEEPALIVE_SECONDS, idle_seconds / KEEPALIVES_MIN)
+        self._idle_seconds = GUEST_IDLE_SECONDS if is_guest else idle_seconds
+        self._interval_seconds = self._idle_seconds / KEEPALIVES_MIN
+        if not is_guest:
+            self._interval_seconds = min(KEEPALIVE_SECONDS, self._interval_seconds)
         self._loop = loop
         self._due_seconds = loop.time() + self._interval_seconds
         self._timer = loop.call_at(self._due_seconds, self._check)

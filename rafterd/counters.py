@@ -27,6 +27,7 @@ class Counter(engine.Counter):
     HEARTBEAT = counter()
     PID = counter()
     STATE = counter()
+    NEEDS_INVITATION = counter()  # 1 in a gateway that has to start again, with another ID
     CPU_MICROSECONDS_TOTAL = counter("CPU time of the shard process.", "cpu_seconds", divisor=1e6)
     CPU_SYSTEM_MICROSECONDS_TOTAL = counter()
     LOOP_LAG_MICROSECONDS_MAX = counter(

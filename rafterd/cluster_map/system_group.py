@@ -53,6 +53,8 @@ OnApplied = Callable[[str | None], None]
 
 NextLayoutChange = Callable[[MapState, Collection[int]], Command | None]
 
+NAMED_MAX = 16
+"""A refusal names at most so many gateways."""
 PAGE_BYTES = 1
 """Read one record at a time: a damaged record then costs no other record."""
 
@@ -193,6 +195,9 @@ class SystemGroup(ReplicaListener):
         elif behind := [node for node in levels if levels[node] < level]:
             advice = f"first upgrade, start or remove node {listed(behind)}"
             on_applied(f"cannot finalize the upgrade: {advice}")
+        elif older := self._gateways_below(level):
+            advice = f"first upgrade or stop gateway {listed(older)}"
+            on_applied(f"cannot finalize the upgrade: {advice}")
         else:
             self._propose(RaiseLevel(level), on_applied)
 
@@ -217,6 +222,11 @@ class SystemGroup(ReplicaListener):
     def _has_level(self) -> bool:
         """Whether `_is_ready`, and the map has a level at which it takes all requests."""
         return self._is_ready and self._machine.state.feature_level >= FEATURE_LEVEL_MIN
+
+    def _gateways_below(self, level: int) -> list[int]:
+        """Return some of the connected gateways that this level would shut out."""
+        guests = self._present.guests
+        return sorted(guest for guest in guests if guests[guest].feature_level < level)[:NAMED_MAX]
 
     def _outsiders(self, state: MapState) -> list[int]:
         """Return the nodes that are outside the system group, or may not rejoin it."""
@@ -272,7 +282,7 @@ class SystemGroup(ReplicaListener):
         level = min([FEATURE_LEVEL, *_node_levels(state, hellos).values()])
         is_held = any(hello.holds(state.feature_level) for hello in hellos.values())
         if level > state.feature_level and not is_held:
-            return RaiseLevel(level)
+            return None if self._gateways_below(level) else RaiseLevel(level)
         self._complete_map, self._complete_hellos = state, dict(hellos)
         return None
 

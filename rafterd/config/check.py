@@ -66,10 +66,13 @@ def listening_ports(config: Config) -> list[Port]:
     """Return this node's listening ports, with the HTTP port last."""
     client, peer, http = config.client.address, config.peer.address, config.http.address
     ports = [Port("client.listen", client, "clients of all shards")]
-    for shard in range(config.node.shards):
+    if config.is_guest and not config.gateway.tcp:
+        ports.clear()
+    shards = range(0 if config.is_guest else config.node.shards)
+    for shard in shards:
         address = Address(client.host, config.client.shard_port(shard))
         ports.append(Port("client.listen", address, f"clients of shard {shard}"))
-    for shard in range(config.node.shards):
+    for shard in shards:
         address = Address(peer.host, config.peer.shard_port(shard))
         ports.append(Port("peer.listen", address, f"peers of shard {shard}"))
     if config.client.sentinel_port:
@@ -160,6 +163,8 @@ def _check_ports(config: Config) -> Iterator[Problem]:
             yield Problem(key, f"a lower port for {shards} shards: the last would advertise {last}")
     if config.client.sentinel_announce_port and not config.client.sentinel_port:
         yield Problem("client.sentinel_announce_port", "0, since client.sentinel_port is not set")
+    if not (config.gateway.tcp or config.client.unixsocket):
+        yield Problem("client.unixsocket", "a path, since gateway.tcp is false")
     own = config.nodes.get(config.node.id)
     for node, address in config.nodes.items():
         if own and address.host == own.host and 0 < address.port - own.port < shards:

@@ -26,7 +26,8 @@ _CHECKSUM_BYTES = 4
 class JoinToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The contents of a token. Other nodes dial the new one at `address`, as host:port.
 
-    The other fields describe the cluster at bootstrap; `founders` are its initial members.
+    The token of a gateway has no address. The other fields describe the cluster at bootstrap;
+    `founders` are its initial members.
     """
 
     node: Annotated[int, Meta(ge=1, le=65535)]

@@ -62,14 +62,19 @@ def load_config(
     *,
     environment: Mapping[str, str] | None = None,
     overrides: Mapping[str, str] | None = None,
+    defaults: Mapping[str, str] | None = None,
 ) -> LoadedConfig:
     """Read, merge and check the configuration. Raises ConfigError with all problems.
 
     `environment` may have variables RAFTERD_SECTION__KEY. `overrides` has the text of each flag by
-    its key, as section.key. Nothing is started or written.
+    its key, as section.key. `defaults` has such texts for keys that no source sets. Nothing is
+    started or written.
     """
     problems: list[str] = []
-    settings = read_file(path, problems) if path else {}
+    settings = {
+        key: Setting(text, "default", is_text=True) for key, text in (defaults or {}).items()
+    }
+    settings |= read_file(path, problems) if path else {}
     settings |= read_environment(environment or {}, problems)
     for key, text in (overrides or {}).items():
         settings[key] = Setting(text, "command line", is_text=True)

@@ -111,6 +111,7 @@ _Policy = Literal[
     "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
     "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction",
 ]  # fmt: skip
+_Addresses = Annotated[list[str], Meta(max_length=NODES_MAX), ADDRESS]
 _Buffer = Annotated[int, Meta(ge=16384, le=1 << 30)]
 
 
@@ -374,6 +375,17 @@ class ShardingSection(Section, frozen=True):
     """Split a group that holds more data."""
 
 
+class GatewaySection(Section, frozen=True):
+    """Only for `rafterd gateway`."""
+
+    endpoints: Annotated[_Addresses, Since(8)] = []  # noqa: RUF012 - copied
+    """Client addresses of nodes, at which the gateway finds its cluster. Set by `--endpoints`."""
+    linger_seconds: Annotated[float, Meta(ge=0, le=3600), Since(8)] = 20.0
+    """After SIGTERM, serve until all clients have gone, but at most this long."""
+    tcp: Annotated[bool, Since(8)] = True
+    """Listen on `client.listen`. Without it, clients use `client.unixsocket`."""
+
+
 class LogSection(Section, frozen=True):
     """Logging to standard error."""
 
@@ -391,6 +403,7 @@ class Config(HostConfig, frozen=True):
     node: NodeSection = NodeSection()
     client: ClientSection = ClientSection()
     cluster: ClusterSection = ClusterSection()
+    gateway: GatewaySection = GatewaySection()
     http: HttpSection = HttpSection()
     log: LogSection = LogSection()
     sharding: ShardingSection = ShardingSection()
@@ -401,8 +414,21 @@ class Config(HostConfig, frozen=True):
         own, token = self.node.id, self.cluster.joining
         if token is not None:
             found = dict(map(parse_member, self.cluster.join))
-            return dict(sorted({**found, own: Address.parse(token.address)}.items()))
+            if not self.is_guest:
+                found[own] = Address.parse(token.address)
+            return dict(sorted(found.items()))
         return super().nodes or {own: self._reachable_peer_address()}
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether this is the configuration of a gateway."""
+        token = self.cluster.joining
+        return token is not None and not token.address
+
+    @property
+    def linger_seconds(self) -> float:
+        """How long the process may go on serving after it is told to stop."""
+        return self.gateway.linger_seconds if self.is_guest else 0.0
 
     def _reachable_peer_address(self) -> Address:
         """Return `peer.listen`, with a wildcard replaced by an address of this machine."""
@@ -456,7 +482,7 @@ class Config(HostConfig, frozen=True):
             return self.client.announce_host
         if not self.client.address.is_wildcard:
             return self.client.host
-        return self.nodes[self.node.id].host
+        return socket.gethostname() if self.is_guest else self.nodes[self.node.id].host
 
     @property
     def announce_port(self) -> int:
@@ -465,7 +491,9 @@ class Config(HostConfig, frozen=True):
 
     @property
     def peer_address(self) -> Address:
-        """The address of shard 0 for other nodes, which they remember."""
+        """The address of shard 0 for other nodes, which they remember. Empty for a gateway."""
+        if self.is_guest:
+            return Address("", 0)
         host = self.peer.announce_host or self.nodes[self.node.id].host
         return Address(host, self.peer.announce_port or self.peer.port)
 

@@ -2,33 +2,26 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_kv.data.machine.batch_rules import KV_RULES
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.server.front_end.poll_deadline import PollDeadline
-from rafter_kv.slot_table import initial_table
-from rafter_transport.payload import Channel
 from rafterd.counters import Counter
 from rafterd.kv_service.feed_delivery import FeedDelivery
 from rafterd.kv_service.feed_trimming import FeedTrimming
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_rounds import KvRounds
+from rafterd.kv_service.kv_routing import KvRouting
 from rafterd.kv_service.leader.blocked_at_leader import WaiterId
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.kv_service.leader.script_hooks import ScriptHooks
-from rafterd.kv_service.router.blocked_at_client import ClientKeyWaits
 from rafterd.kv_service.router.follower_reads import FollowerReads
-from rafterd.kv_service.router.kv_router import KvRouter
-from rafterd.kv_service.router.lanes import RouterLanes
-from rafterd.kv_service.router.rerouter import Rerouter
-from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.group_host import GroupHost
 from rafterd.multiraft.host.interfaces import HostOwner, Surroundings
-from rafterd.multiraft.routing.router import Router
 
 _POLL_SECONDS: Final = 0.1
 BLOCKED_SECONDS: Final = 0.5
@@ -38,10 +31,9 @@ OUTBOX_PARTS: Final = 8
 OUTBOX_BYTES_MIN: Final = 64 << 10
 
 
-class KvHost(GroupHost):
+class KvHost(KvRouting, GroupHost):
     """Runs the key-value groups of one shard; see `GroupHost`."""
 
-    router: KvRouter
     rounds: KvRounds
     rounds_type = KvRounds
 
@@ -56,42 +48,17 @@ class KvHost(GroupHost):
         super().__init__(
             surroundings, owner, members=members, neighbours=neighbours, rules=KV_RULES
         )
-        config = surroundings.config
-        self.services = cast("dict[int, KvService]", self._services)
+        self._add_kv_routing()
         self.make_scripts: Callable[[KvService, Replica], ScriptHooks] | None = None
         """Set by the owner before it opens groups."""
-        self.rerouter = Rerouter(self.router, initial_table(config.cluster.groups))
-        self.lanes = RouterLanes(
-            self.router,
-            self.clock,
-            surroundings.environment.random_bits,
-            config.peer.frame_bytes_max // 2,
-        )
         self._reads = FollowerReads(self.services, self.engine, self._loop.time, self.buggify)
         self.router.follower_reads = self._reads
-        self.router.errors = REPLIES
         rounds = self.rounds
         rounds.router, rounds.rerouter, rounds.reads = self.router, self.rerouter, self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
         self._blocked_feeds = BlockedFeeds(self.services, self._shared.shards)
-        self.key_waits = ClientKeyWaits(
-            node=self._config.node.id,
-            shard=self._shard,
-            shared=self._shared,
-            services=self.services,
-            links=self.exchanger,
-            shard_counts=self.registry,
-            now_seconds=self._loop.time,
-            schedule=self.engine.schedule,
-        )
-        self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
-
-    def _make_router(
-        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = KvRouter
-    ) -> Router:
-        return super()._make_router(members, router_type)
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> KvService:
         assert isinstance(machine, KeyValueMachine)
@@ -118,35 +85,21 @@ class KvHost(GroupHost):
         return service
 
     def _tick_requests(self) -> None:
-        self.lanes.tick()
         self._in_doubt.tick()
         self._feeds.tick()
-        self.router.tick()
-        self.key_waits.tick()
+        super()._tick_requests()
         if self._reads.waiting:
             self.engine.schedule()
 
     def housekeep(self) -> None:
-        """Also close idle lanes, and recover in-doubt transactions."""
+        """Also recover in-doubt transactions."""
         super().housekeep()
-        self.lanes.housekeep()
         self._reads.housekeep(is_sick=bool(condition_of(self._shared)))
         self._in_doubt.poll()
         self._feeds.housekeep()
         self._trimming.housekeep()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
-
-    def publish(self) -> None:
-        """Also store the numbers of blocked clients and transactions."""
-        self._counters[Counter.BLOCKING_KEYS] = self.key_waits.key_count
-        self._counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
-        self._counters[Counter.TRANSACTIONS] = self.lanes.in_flight
-        super().publish()
-
-    def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        super()._link_changed(node, shard, is_up)
-        self.key_waits.link_changed(node, shard, is_up)
 
     def _deliver_feeds(self, group: int) -> None:
         self._blocked_feeds.watch(group)

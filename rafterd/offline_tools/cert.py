@@ -1,4 +1,4 @@
-"""The command `rafterd cert`, which makes certificates for nodes and clients."""
+"""The command `rafterd cert`, which makes certificates for nodes, gateways and clients."""
 
 from __future__ import annotations
 
@@ -12,7 +12,13 @@ import click
 
 from rafter_kv.terminal.inputs import FileName
 from rafter_kv.terminal.printing import PrintingGroup, complain, printable
-from rafter_transport.tls import NAME_PATTERN, check_name_pattern
+from rafter_transport.tls import (
+    GUEST,
+    GUEST_NAME,
+    NAME_PATTERN,
+    certificate_name,
+    check_name_pattern,
+)
 
 if TYPE_CHECKING:
     from rafterd.offline_tools.certificates import CertificateFiles
@@ -93,10 +99,26 @@ def cert_node(
 
     Signs it with the CA in DIRECTORY, and writes node-ID.crt and node-ID.key.
     """
-    name = name_pattern.replace("{id}", str(node))
+    name = certificate_name(name_pattern, node)
     from rafterd.offline_tools.certificates import open_authority
 
     _print_files_of(lambda: open_authority(directory).issue_node(name, hosts, days))
+
+
+@cert.command("gateway")
+@_DIRECTORY
+@_NAME_PATTERN_OPTION
+@_days_option(NODE_DAYS)
+def cert_gateway(directory: Path, name_pattern: str, days: int) -> None:
+    """Create the certificate that all gateways share.
+
+    Signs it with the CA in DIRECTORY, and writes node-gateway.crt and node-gateway.key. Anyone who
+    has the key can read, change and delete all data, whatever the ACLs say.
+    """
+    name = certificate_name(name_pattern, GUEST)
+    from rafterd.offline_tools.certificates import open_authority
+
+    _print_files_of(lambda: open_authority(directory).issue_node(name, (), days))
 
 
 @cert.command("client")
@@ -107,12 +129,12 @@ def cert_node(
 def cert_client(directory: Path, name: str, name_pattern: str, days: int) -> None:
     """Create a client certificate.
 
-    Signs it with the CA in DIRECTORY, and writes NAME.crt and NAME.key. NAME must not be a node
-    name, which would let the client impersonate that node.
+    Signs it with the CA in DIRECTORY, and writes NAME.crt and NAME.key. NAME must not be that
+    of a node or of the gateways, which the client could then impersonate.
     """
-    node_name = re.escape(name_pattern).replace(re.escape("{id}"), r"\d+")
+    node_name = re.escape(name_pattern).replace(re.escape("{id}"), rf"(\d+|{GUEST_NAME})")
     if re.fullmatch(node_name, name, re.IGNORECASE):
-        raise click.UsageError(f"NAME {name}: is reserved for a node")
+        raise click.UsageError(f"NAME {name}: is reserved for a node or a gateway")
     from rafterd.offline_tools.certificates import open_authority
 
     _print_files_of(lambda: open_authority(directory).issue_client(name, days))

@@ -18,7 +18,7 @@ from rafter_kv.resp.reply_encoding import encode, encode_push
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import OK, SYNTAX_ERROR, Result, wrong_arity
-from rafter_kv.server.commands.authentication import DENIED
+from rafter_kv.server.commands.authentication import DENIED, is_denied
 from rafter_kv.server.commands.local_command import (
     find_subcommand,
     unknown_command,
@@ -32,6 +32,7 @@ from rafter_kv.server.front_end.discovery.sentinel_view import EVENT_CHANNELS
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.overload.turns import Turns
 from rafter_kv.version import REDIS_VERSION
+from rafterd.serving.front import ClientFront
 
 SUBSCRIPTIONS_MAX: Final = 64
 _LIMITS: Final = ParserLimits(1024, 1024, 16 * 1024)
@@ -74,6 +75,11 @@ class SentinelPort:
         """Close all connections."""
         for connection in [*self.connections]:
             connection.transport.close()
+
+
+def sentinel_port(front: ClientFront, password: str) -> SentinelPort:
+    """Return the Sentinel port beside these client ports."""
+    return SentinelPort(front.clients, password, Turns(front.slices), partial(is_denied, front))
 
 
 class _Connection(asyncio.Protocol):

@@ -1,17 +1,24 @@
 """The graceful stop of a shard."""
 
+from typing import Final
+
+from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
+from rafterd.kv_service.kv_routing import KvRouting
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
 
+UNUSED_SECONDS: Final = 1.0
+"""Some applications connect anew for each request."""
 
-class ShardDrain:
-    """Finishes the commands in flight, and transfers leaderships."""
+
+class ClientDrain:
+    """Finishes the commands in flight."""
 
     def __init__(
-        self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
+        self, boot: ShardBoot, host: KvRouting, front: ClientFront, listeners: ClientListeners
     ) -> None:
         self._shared = boot.shared
         self._counters = boot.shared.counter_words(boot.shard)
@@ -26,8 +33,7 @@ class ShardDrain:
         self._listeners.close()
         for connection in list(self._front.clients.connections.values()):
             connection.close_after_replies()
-        self._host.leadership.begin_stop()
-        self._host.engine.schedule()
+        self._host.scheduler.schedule()
         self._count_busy_clients()
         self._counters[Counter.STATE] = ShardState.DRAINING
 
@@ -38,11 +44,10 @@ class ShardDrain:
                 connection.close_after_replies()
 
     def hand_over_leadership(self) -> None:
-        """Transfer each group that this node leads to its best follower."""
-        self._host.leadership.hand_over()
+        """Transfer the groups that this shard leads, if it can have any."""
 
     def is_drained(self) -> bool:
-        """Whether no client of this node waits for a reply, and no leadership can be transferred.
+        """Whether no client of this node waits for a reply.
 
         Clients of the node's other shards count too: their commands may need a group of this shard.
         A shard's count is exact only once it drains; before, it may lack the newest clients.
@@ -55,7 +60,6 @@ class ShardDrain:
             all(shared.get(at, Counter.STATE) != ShardState.SERVING for at in range(shared.shards))
             and not shared.total(Counter.CLIENTS)
             and self._host.router.is_idle
-            and not self._host.leadership.has_successors()
         )
 
     def _count_busy_clients(self) -> None:
@@ -64,3 +68,43 @@ class ShardDrain:
             connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
             for connection in self._front.clients.connections.values()
         )
+
+
+class ShardDrain(ClientDrain):
+    """Also transfers leaderships."""
+
+    def __init__(
+        self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
+    ) -> None:
+        super().__init__(boot, host, front, listeners)
+        self._leadership = host.leadership
+
+    def begin(self) -> None:
+        """Also stop taking leaderships."""
+        self._leadership.begin_stop()
+        super().begin()
+
+    def hand_over_leadership(self) -> None:
+        """Transfer each group that this node leads to its best follower."""
+        self._leadership.hand_over()
+
+    def is_drained(self) -> bool:
+        """Also whether no leadership can be transferred."""
+        return super().is_drained() and not self._leadership.has_successors()
+
+
+class Lingering:
+    """The time after SIGTERM in which a gateway still serves an application that is stopping."""
+
+    def __init__(self, clients: ClientRegistry, now_seconds: float, seconds_max: float) -> None:
+        self._clients = clients
+        self._end_seconds = now_seconds + seconds_max
+        self._used_seconds = now_seconds
+        self._connections_total = clients.connections_total
+
+    def is_over(self, now_seconds: float) -> bool:
+        """Return whether the time is up, or no client has been connected for UNUSED_SECONDS."""
+        clients = self._clients
+        if clients.connections or clients.connections_total != self._connections_total:
+            self._used_seconds, self._connections_total = now_seconds, clients.connections_total
+        return now_seconds >= min(self._end_seconds, self._used_seconds + UNUSED_SECONDS)

@@ -18,6 +18,7 @@ from rafter_storage.errors import StorageError
 from rafterd.boot import EXIT_FAILURE, EXIT_NEWER_DATA, EXIT_OK, ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.logs import set_level
+from rafterd.shard.client_services import ClientServices
 from rafterd.shard.control import (
     ControlError,
     end_from_message,
@@ -25,6 +26,8 @@ from rafterd.shard.control import (
     send_control,
     send_fatal,
 )
+from rafterd.shard.draining import Lingering
+from rafterd.shard.gateway.services import GatewayServices
 from rafterd.shard.memory.interpreter import prepare_process, set_objects_aside
 from rafterd.shard.memory.process_metrics import ProcessMetrics
 from rafterd.shard.memory.reclaimer import Reclaimer
@@ -75,13 +78,14 @@ class ShardMain:
         self._config = boot.config
         self._counters = boot.shared.counter_words(boot.shard)
         self._loop: asyncio.AbstractEventLoop
-        self._services: ShardServices
+        self._services: ClientServices
         self._reclaimer: Reclaimer
         self._ended: asyncio.Future[int]
         self._starting: asyncio.Task[None]
         self._is_started = False
         self._is_serving = False
         self._opening: asyncio.Task[None] | None = None
+        self._lingering: Lingering | None = None
         self._is_draining = False
         self._drain_deadline_seconds = 0.0
         self._next_tick_seconds = 0.0
@@ -101,16 +105,17 @@ class ShardMain:
         self._counters[Counter.PID] = os.getpid()
         self._counters[Counter.STATE] = ShardState.STARTING
         self._counters[Counter.HEARTBEAT] += 1
-        self._loop.add_signal_handler(signal.SIGTERM, self._drain)
+        self._loop.add_signal_handler(signal.SIGTERM, self._stop)
         self._loop.add_reader(boot.control, self._on_control)
         try:
-            self._services = ShardServices(boot, self._loop, self._on_fatal)
+            kind = GatewayServices if boot.config.is_guest else ShardServices
+            self._services = kind(boot, self._loop, self._on_fatal)
         except Exception:
             # The loop runs once more as it closes, and both handlers need the services.
             self._is_draining = True
             self._loop.remove_reader(boot.control)
             raise
-        replicas = self._services.engine.replicas
+        replicas = self._services.replicas
         self._reclaimer = Reclaimer(self._counters, self._metrics, replicas, self._loop)
         self._starting = self._loop.create_task(self._services.start())
         self._starting.add_done_callback(self._started)
@@ -171,6 +176,8 @@ class ShardMain:
                 self._saturation.measure(clocks, self._services.host.router.queue_seconds())
         if not self._is_serving:
             self._serve_when_replayed()
+        if self._lingering is not None and self._lingering.is_over(now_seconds):
+            self._drain()
         if self._is_draining:
             self._continue_drain(now_seconds)
         if lag_seconds > TICKS_BEHIND_MAX * self._tick_seconds:
@@ -196,7 +203,7 @@ class ShardMain:
             return
         self._counters[Counter.STATE] = ShardState.SERVING
         send_control(self._boot.control, "serving")
-        logger.info(LogEvent("shard is ready", groups=len(self._services.engine.replicas)))
+        logger.info(LogEvent("shard is ready", groups=len(self._services.replicas)))
 
     def _listeners_opened(self, task: asyncio.Task[None]) -> None:
         error = None if task.cancelled() else task.exception()
@@ -233,6 +240,14 @@ class ShardMain:
                 self._services.reload_tls()
 
     # The end ----------------------------------------------------------------------------------
+
+    def _stop(self) -> None:
+        """Handle SIGTERM, which the supervisor repeats."""
+        if not (self._is_serving and self._config.linger_seconds):
+            self._drain()
+        elif self._lingering is None:
+            clients, now_seconds = self._services.front.clients, self._loop.time()
+            self._lingering = Lingering(clients, now_seconds, self._config.linger_seconds)
 
     def _drain(self) -> None:
         """Begin to stop: refuse new work, transfer leadership, and answer pending commands."""

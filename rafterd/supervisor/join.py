@@ -113,11 +113,16 @@ def _own_host(target: Address) -> str:
         return str(connection.getsockname()[0])
 
 
-def admin_client(target: Address, config: Config, environment: Mapping[str, str]) -> Client:
+def admin_client(
+    target: Address,
+    config: Config,
+    environment: Mapping[str, str],
+    timeout_seconds: float = TIMEOUT_SECONDS,
+) -> Client:
     """Return a client with the variables of rafter-cli, or else the node's own credentials."""
     settings, own = Settings(), with_password(config).client
     settings.endpoints = parse_servers(str(target))[0]
-    settings.timeout_seconds = TIMEOUT_SECONDS
+    settings.timeout_seconds = timeout_seconds
     settings.user = os.fsencode(environment.get("RAFTERCLI_USER", ""))
     settings.password = os.fsencode(environment.get("RAFTERCLI_PASSWORD", own.requirepass)) or None
     settings.tls = own.has_tls

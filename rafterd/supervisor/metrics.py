@@ -41,6 +41,7 @@ from rafterd.multiraft.counters import CounterTable
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.status.counts import CountReader
+from rafterd.serving.status.guest_list import shared_guests
 from rafterd.supervisor.health import ShardHealth
 
 Row = tuple[list[str], memoryview]
@@ -94,6 +95,7 @@ class NodeCollector(Collector):
         yield from _declared(ShardingCounter, [], [([], self._shared.sharding_words())])
         yield from self._collect_cluster_health()
         yield self._collect_certificates()
+        yield from self._collect_gateways()
         yield from self._collect_shard_health()
         yield from self._collect_shards()
         yield from collect_client_metrics(self._counts)
@@ -118,6 +120,15 @@ class NodeCollector(Collector):
             "1 if an archive is older than the --age-max of its archiver.",
             value=int(0 < self._shared.get(0, Counter.ARCHIVE_DUE_MS) < now_ms),
         )
+
+    def _collect_gateways(self) -> Iterator[Metric]:
+        guests = shared_guests(self._shared)
+        yield GaugeMetricFamily("rafter_gateways", "Connected gateways.", value=len(guests))
+        family = InfoMetricFamily("rafter_gateway", "The addresses and version of each gateway.")
+        for each in guests:
+            labels = {"host": each.host, "client": each.client, "version": each.version}
+            family.add_metric([], {"gateway": str(each.id), **labels})
+        yield family
 
     def _collect_certificates(self) -> Metric:
         family = GaugeMetricFamily(

@@ -73,7 +73,7 @@ EXTENSION_SECONDS = 60.0
 """How much more time the start asks for, at each report: far more than REPORT_SECONDS."""
 
 
-def _import_shard() -> RunShard:
+def import_shard() -> RunShard:
     """Import the code of the shards before the first fork, so that they share its memory."""
     from rafter_kv.data.rdb.checksum import crc64
     from rafterd.shard.main import run_shard
@@ -82,7 +82,7 @@ def _import_shard() -> RunShard:
     return run_shard
 
 
-_REFUSALS: Final = (
+REFUSALS: Final = (
     StorageError, PortError, TlsError, PasswordError, UsersError, MaxmemoryError
 )  # fmt: skip
 """The exceptions that abort a start with a message."""
@@ -104,7 +104,7 @@ def run_node(
     for warning in (*config_warnings(config), *ignored_variables(os.environ)):
         logger.warning(LogEvent("configuration warning", warning=warning))
     os.umask(0o077)
-    _raise_descriptor_limit()
+    raise_descriptor_limit()
     default = default_shards(config.node)
     if default.shards == config.node.shards and default.limit != "cores":
         logger.info(LogEvent("default number of shards", **default._asdict()))
@@ -149,7 +149,7 @@ def _serve(
         http_listener = open_listener(ports[-1])
     except OtherIdentityError as error:
         return _refuse(describe_mismatch(config, error))
-    except _REFUSALS as error:
+    except REFUSALS as error:
         return _refuse(error)
     shared = SharedState(config.node.shards, config.cluster.groups, config.nodes)
     change_files(shared, lambda _: files)
@@ -162,7 +162,7 @@ def _serve(
     supervisor = Supervisor(
         complete_config,
         identity,
-        run_shard=run_shard or _import_shard(),
+        run_shard=run_shard or import_shard(),
         shared=shared,
         notifier=notifier,
         tls=tls,
@@ -251,7 +251,7 @@ def _complete(config: Config) -> Config:
     return with_maxmemory(with_password(config))
 
 
-def _raise_descriptor_limit() -> None:
+def raise_descriptor_limit() -> None:
     """Raise the limit of open files to the hard limit: each client needs a descriptor."""
     _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:

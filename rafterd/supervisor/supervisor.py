@@ -369,7 +369,7 @@ class Supervisor:
 
     def _stop(self, drain_seconds: float) -> None:
         now = time.monotonic()
-        self._drain_deadline = now + drain_seconds
+        self._drain_deadline = now + self._config.linger_seconds + drain_seconds
         self._next_term_at = now
         self._report_state()
 

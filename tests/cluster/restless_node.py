@@ -6,7 +6,7 @@ Run it in place of `rafterd`, by `Node.module` or `kit.MODULE`.
 import runpy
 
 from rafterd.serving.connections.connection_mover import RESTLESS
-from rafterd.shard.services import REAL_ENVIRONMENT
+from rafterd.shard.client_services import REAL_ENVIRONMENT
 
 if __name__ == "__main__":
     object.__setattr__(REAL_ENVIRONMENT, "buggify", RESTLESS.__eq__)

@@ -157,6 +157,9 @@ class Endpoint:
     def pending_bytes(self, _node: int, _shard: int, /) -> int:
         return 0
 
+    def has_met(self, _node: int, /) -> bool:
+        return True
+
     def pulse(self, _node: int, _shard: int, /) -> None:
         """Do nothing: the fabric decides which links are up."""
 

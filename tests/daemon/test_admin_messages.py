@@ -28,6 +28,7 @@ from rafterd.serving.connections.shard_queries import ShardAnswer, ShardQuery
 from rafterd.serving.connections.stand_ins import StoodIn
 from rafterd.serving.status.node_status import RelayedReport, StatusRequest
 from rafterd.serving.status.status_report import StatusReport
+from rafterd.shard.guest_desk import AskInfo, AskStatus, Configure, Greet, GuestAnswer
 from rafterd.shard.memory.address_space import SpareSpace
 from rafterd.shard.memory.limit import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
@@ -106,6 +107,14 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
     ),
     (StoodIn(group=3), "92a873746f6f642d696e03"),
     (PartAnswer(number=9, answer=[b"part", 4]), "93a9706172742d736179730992c4047061727404"),
+    (Greet(number=1, version="0.9.0"), "93ac67756573742d67726565747301a5302e392e30"),
+    (AskInfo(number=2), "92aa67756573742d696e666f02"),
+    (AskStatus(number=3), "92ac67756573742d73746174757303"),
+    (
+        Configure(number=4, values=[("timeout", "5")]),
+        "93b067756573742d636f6e66696775726573049192a774696d656f7574a135",
+    ),
+    (GuestAnswer(number=5, packed=b"ok"), "93ac67756573742d616e7377657205c4026f6b"),
 ]
 """Each message, and its bytes from before it was a struct. Add samples, but never change one."""
 ITEMS = [unpack(bytes.fromhex(packed)) for _, packed in SAMPLES]
@@ -140,7 +149,8 @@ def test_every_message_has_a_sample() -> None:
         if kind.__module__.startswith("rafterd.") and kind.__struct_config__.tag
     }
     assert declared == {type(message) for message, _ in SAMPLES}
-    assert users == ["admin.py", "group_host.py"], "nothing else sends or receives on the channel"
+    expected = ["admin.py", "routing_host.py", "guest_desk.py"]  # the last allows it to guests
+    assert users == expected, "nothing else sends or receives on the channel"
 
 
 @each_sample
@@ -185,7 +195,7 @@ def test_a_shard_handles_every_kind_and_survives_malformed_ones(tmp_path: Path) 
     async def main() -> None:
         async with RunningServices(make_config(tmp_path, nodes=2)) as running:
             table = running.services.host.admin
-            assert {*table._entries} == {item[0] for item in ITEMS} - {"catalog"}
+            assert {*table._entries} == {item[0] for item in ITEMS} - {"catalog", "guest-answer"}
             for item in ITEMS:
                 for at in range(1, len(item)):
                     changed = [[*item[:at], value, *item[at + 1 :]] for value in wrong]

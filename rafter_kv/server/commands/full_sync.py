@@ -32,6 +32,7 @@ from rafter_kv.server.commands.dialogues import (
 from rafter_kv.server.commands.local_command import ADMIN, quoted, server_commands
 from rafter_kv.server.commands.long_handlers import incremental
 from rafter_kv.server.commands.permissions import require_permission
+from rafter_kv.server.front_end.gateway import NEEDS_NODE
 
 if TYPE_CHECKING:
     from rafter_kv.results import Result
@@ -59,6 +60,8 @@ def _exporting() -> asyncio.Lock:
        differs="For [`redis-cli --rdb`](migrating.md#exporting-to-redis): no commands follow the "
                "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
+    if connection.front_end.clients.gateway is not None:
+        return NEEDS_NODE
     if connection.user.matches_key is not None:
         return _NEEDS_ALL_KEYS
     if connection.current_position:

@@ -13,6 +13,7 @@ from rafter_kv.data.commands.declare import VARIES
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server.commands.dialogues import POLL_SECONDS, asyncio, is_connected, run_as_task
 from rafter_kv.server.commands.local_command import FAST, server_commands
+from rafter_kv.server.front_end.gateway import NEEDS_NODE
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ def _state(connection: ClientConnection) -> Mapping[str, Any]:
 def _begin(
     connection: ClientConnection, slot: ReplySlot, position: int, reply: str = _STARTED
 ) -> Result:
+    if connection.front_end.clients.gateway is not None:
+        return NEEDS_NODE
     return connection.front_end.clients.watch.ask([BEGIN_SAVE], lambda _: reply, slot, position)
 
 
@@ -80,6 +83,8 @@ async def _save_and_wait(connection: ClientConnection) -> Result:
        "Returns when the last SAVE or BGSAVE succeeded, or else when the node started.",
        tips=VARIES, categories=("admin", "dangerous"))  # fmt: skip
 def _last_save(connection: ClientConnection, _command: list[bytes]) -> Result:
+    if connection.front_end.clients.gateway is not None:
+        return NEEDS_NODE
     return int(_state(connection).get("rdb_last_save_time", 0))
 
 

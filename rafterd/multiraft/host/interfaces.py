@@ -29,7 +29,17 @@ class Surroundings(NamedTuple):
     """Report an error after which the state of this process cannot be trusted."""
 
 
-class HostOwner(Protocol):
+class LinkOwner(Protocol):
+    """The callbacks of a host about its links. They run on the loop."""
+
+    def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle CLUSTER_MAP items. Raises DecodeError or PayloadError."""
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Record a link to another shard that has come up or gone down."""
+
+
+class HostOwner(LinkOwner, Protocol):
     """A host's callbacks to its owner. All but `show_life` run on the loop."""
 
     def takes_part(self) -> bool:
@@ -43,12 +53,6 @@ class HostOwner(Protocol):
 
     def preferred_leader(self, group: int) -> int:
         """Return a group's preferred leader, or 0 if it has none."""
-
-    def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
-        """Handle CLUSTER_MAP items. Raises DecodeError or PayloadError."""
-
-    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Record a link to another shard that has come up or gone down."""
 
     def tell(self, event: GroupEvent) -> None:
         """Handle an event of a group."""

@@ -56,6 +56,7 @@ class World:
 
     def __init__(self) -> None:
         self.hellos = {1: hello_of(1)}
+        self.guests: dict[int, Hello] = {}
         self.taken: list[list[NodeInfo]] = []
         self.feature_level = 0
         self.informed: list[int] = []

@@ -27,6 +27,7 @@ from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import SharedState
+from rafterd.serving.administration import node_administration
 from rafterd.serving.backups.part_requests import PartRequests
 from rafterd.serving.front import CONNECTING_SECONDS, ClientFront, client_limits
 from rafterd.serving.status.leader_moves import LeaderMoves
@@ -102,24 +103,26 @@ class Bench:
             router=self.router,
             rerouter=Rerouter(self.router, initial_table(4)),
             slices=Slices(lambda _: None, lambda _: None),
-            status=status,
-            map_requests=map_requests,
-            node_requests=NodeRequests(config, map_requests, lambda: Publication(0, [])),
-            leader_moves=LeaderMoves(
-                members=config.members,
-                shared=self.shared,
-                leadership=cast("Any", Alone()),
-                now_seconds=lambda: self.now_seconds,
-                call_later=lambda *_: None,
-                schedule=self.scheduler.schedule,
-            ),
-            part_requests=PartRequests(
-                place=(1, shard),
-                readers={},
-                links=NoLinks(),
-                shard_counts=self.registry,
-                call_later=lambda *_: None,
-                schedule=self.scheduler.schedule,
+            administration=node_administration(
+                status,
+                map_requests,
+                NodeRequests(config, map_requests, lambda: Publication(0, [])),
+                LeaderMoves(
+                    members=config.members,
+                    shared=self.shared,
+                    leadership=cast("Any", Alone()),
+                    now_seconds=lambda: self.now_seconds,
+                    call_later=lambda *_: None,
+                    schedule=self.scheduler.schedule,
+                ),
+                PartRequests(
+                    place=(1, shard),
+                    readers={},
+                    links=NoLinks(),
+                    shard_counts=self.registry,
+                    call_later=lambda *_: None,
+                    schedule=self.scheduler.schedule,
+                ),
             ),
             now_seconds=lambda: self.now_seconds,
             messages=lone_hub(),

@@ -3,7 +3,7 @@ import pytest
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.multiraft.counters import Counter
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.services import QUIET_SECONDS, Activity
+from rafterd.shard.client_services import QUIET_SECONDS, Activity
 
 
 @pytest.mark.parametrize("event", ["work", "request", "connection", "another shard"])

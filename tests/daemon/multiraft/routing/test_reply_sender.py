@@ -36,6 +36,9 @@ class Links:
     def flush(self) -> None:
         raise AssertionError("answers leave with the engine's flush")
 
+    def has_met(self, _node: int, /) -> bool:
+        return True
+
     def pulse(self, node: int, shard: int) -> None:
         self.dialled.add((node, shard))
 

@@ -1,0 +1,43 @@
+"""The host of a gateway: the router and its links, without groups."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+
+from rafter_transport.handshake import Hello
+from rafterd.boot import ShardBoot
+from rafterd.kv_service.kv_routing import KvRouting
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.host.interfaces import LinkOwner
+from rafterd.multiraft.routing.waves import Waves
+from rafterd.shard.gateway.rounds import GatewayRounds
+
+
+class GatewayHost(KvRouting):
+    """Created and used on its loop. `members` has the initial members of each group."""
+
+    def __init__(
+        self,
+        boot: ShardBoot,
+        hello: Hello,
+        owner: LinkOwner,
+        *,
+        members: Mapping[int, tuple[int, ...]],
+        loop: asyncio.AbstractEventLoop,
+        environment: Environment,
+        on_fatal: Callable[[BaseException], None],
+    ) -> None:
+        super().__init__(boot.config, hello, boot.shared, boot.tls.peer, loop, environment, owner)
+        self.scheduler = self.rounds = GatewayRounds(loop, self.exchanger, on_fatal)
+        self.router = self._make_router(members)
+        self._add_kv_routing()
+        self.rounds.rerouter = self.rerouter
+        self.rounds.waves = Waves(self.router, self.rounds, loop.time)
+
+    def tick(self) -> None:
+        """Advance the repetition of commands by one tick of raft."""
+        self._tick_requests()
+
+    async def close(self) -> None:
+        """Close the links."""
+        self.rounds.close()
+        await self.exchanger.close()

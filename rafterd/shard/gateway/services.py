@@ -1,0 +1,159 @@
+"""Builds and runs the services of a gateway."""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from rafter_core.log_event import LogEvent
+from rafter_core.sessions.completion import deliver
+from rafter_kv.server.front_end.discovery.sentinel_view import SentinelNode, SentinelView
+from rafter_kv.server.front_end.discovery.topology import shard_identity
+from rafter_kv.server.front_end.gateway import NEEDS_NODE
+from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_transport.payload import PayloadError
+from rafterd.boot import ShardBoot
+from rafterd.cluster_map.distribution import MapDistribution
+from rafterd.cluster_map.messages import MessageReader, Publication
+from rafterd.counters import Counter
+from rafterd.multiraft.engine.environment import Environment
+from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.sentinel.port import SentinelPort, sentinel_port
+from rafterd.serving.administration import Administration
+from rafterd.serving.listeners import ClientListeners
+from rafterd.shard.client_services import REAL_ENVIRONMENT, ClientServices
+from rafterd.shard.draining import ClientDrain
+from rafterd.shard.gateway.host import GatewayHost
+from rafterd.shard.gateway.queries import NodeQueries
+from rafterd.shard.gateway.settings import GatewaySettings
+from rafterd.shard.guest_desk import AskStatus
+from rafterd.shard.memory.process_metrics import publish_peers
+from rafterd.shard.startup import make_hello
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+
+class GatewayServices(ClientServices):
+    """Implements `rafterd.multiraft.host.interfaces.LinkOwner`. It touches no file."""
+
+    host: GatewayHost
+
+    def __init__(
+        self,
+        boot: ShardBoot,
+        loop: asyncio.AbstractEventLoop,
+        on_fatal: Callable[[BaseException], None],
+        environment: Environment = REAL_ENVIRONMENT,
+        make_host: Callable[..., GatewayHost] = GatewayHost,
+    ) -> None:
+        super().__init__(boot, loop, on_fatal, environment)
+        config, places = boot.config, self.places
+        self.host = host = make_host(
+            boot,
+            make_hello(boot),
+            self,
+            members={group: places.members(group) for group in range(1, places.count + 1)},
+            loop=loop,
+            environment=environment,
+            on_fatal=on_fatal,
+        )
+        self.exchanger = host.exchanger
+        self._reader = MessageReader()
+        self._map = MapDistribution(config.node.id, 0, self.exchanger, host.scheduler.schedule)
+        self._leaders = self._make_leader_exchange()
+        self._queries = NodeQueries(host, loop, environment, config.client.request_timeout_seconds)
+        self._messages = self._make_messages()
+        self.front = front = self._make_front(
+            Administration(self._request_status, *[self._refuse] * 5)
+        )
+        front.clients.gateway = self._queries
+        host.rounds.flush_replies = front.flush_replies
+        self._settings = GatewaySettings(host, front, self._queries, loop)
+        self._sentinel = self._make_sentinel()
+        self._listeners = ClientListeners(boot, front, loop, environment, self._sentinel.connect)
+        self.drain = ClientDrain(boot, host, front, self._listeners)
+        self._refusals = 0
+        host.admin.add(self._leaders.handlers, self._queries.handlers, self._settings.handlers)
+
+    def _make_sentinel(self) -> SentinelPort:
+        """Name this gateway as the master, for good."""
+        config, client = self._config, self._config.client
+        run_id = shard_identity(config.cluster_id, config.node.id, 0).decode()
+        port = client.sentinel_announce_port or client.sentinel_port
+        own = SentinelNode(run_id, config.announce_host, config.announce_port, port)
+        self.front.clients.sentinel = SentinelView(client.sentinel_name, run_id, own, False)
+        return sentinel_port(self.front, client.sentinel_requirepass)
+
+    def _request_status(self, slot: ReplySlot, position: int) -> None:
+        self._queries.request(AskStatus, lambda reply: deliver((slot,), (position,), (reply,)))
+
+    def _refuse(self, *arguments: Any) -> None:  # noqa: ANN401 - of any administrative request
+        *_, slot, position = arguments
+        deliver((slot,), (position,), (NEEDS_NODE,))
+
+    async def start(self) -> None:
+        """Begin to dial the nodes."""
+        self.exchanger.start_as_guest()
+
+    def is_replayed(self) -> bool:
+        """Return whether the map and the users are known."""
+        return self._settings.are_users_known
+
+    def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
+        """Follow the maps that nodes send. Raises DecodeError or PayloadError."""
+        for item in items:
+            publication = self._reader.read(item)
+            if not isinstance(publication, Publication):
+                raise PayloadError("a gateway takes only maps")
+            self._map.receive(node, shard, publication)
+        publication, places = self._map.publication, self.places
+        self._shared.set_nodes([record.node for record in publication.nodes])
+        self._shared.set_feature_level(max(self._shared.feature_level, publication.feature_level))
+        created = places.take_created(publication.sharding.created)
+        self._route_to(created)
+        for group in {*created, *places.take(publication.layout, publication.version)}:
+            if group != SYSTEM_GROUP:
+                self.host.router.set_members(group, places.holders(group))
+        self._route_by(publication.sharding)
+        self._settings.follow(publication.settings)
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Follow a link to a shard of a node."""
+        self._leaders.link_changed(node, shard, is_up)
+        self._messages.link_changed(node, shard, is_up)
+        if shard == 0:
+            self._queries.link_changed(node, is_up)
+
+    def tick(self) -> None:
+        """Advance the retries of the router by one tick."""
+        self._settings.follow(self._map.publication.settings)
+        self._leaders.tick()
+        self.host.tick()
+        self._messages.tick()
+        if self._refusals != (refusals := self.exchanger.counters.handshakes_refused_total):
+            self._refusals = refusals
+            self._look_at_refusals()
+
+    def _look_at_refusals(self) -> None:
+        if not self._counters[Counter.NEEDS_INVITATION] and self.exchanger.nodes_knowing_our_id():
+            logger.warning(LogEvent("gateway starts again", reason="another process has its ID"))
+            self._counters[Counter.NEEDS_INVITATION] = 1
+
+    def publish(self) -> None:
+        """Publish the counters that are not written when they change."""
+        super().publish()
+        self.host.publish()
+        self._counters[Counter.IS_CUT_OFF] = not self._queries.is_connected
+
+    def housekeep(self) -> None:
+        """Publish the state of links, and do the regular work. Called once a second."""
+        publish_peers(self._shared, 0, self.exchanger)
+        self._queries.housekeep()
+        self._messages.housekeep()
+        self.host.housekeep()
+
+    async def close(self) -> None:
+        """Close the ports and the links."""
+        await super().close()
+        self._sentinel.close()
+        await self.host.close()

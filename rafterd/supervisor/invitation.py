@@ -1,0 +1,99 @@
+"""Asks the endpoints of a gateway for an invitation, all at once, until one gives it."""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+import msgspec
+
+from rafter_core.features import GUESTS_LEVEL
+from rafter_core.log_event import LogEvent
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError, ServerError
+from rafter_transport.peer_log import PeerLog
+from rafterd import __version__
+from rafterd.config.inherited import INHERITED_KEYS
+from rafterd.config.schema import Config
+from rafterd.multiraft.address import Address
+from rafterd.supervisor.join import JoinError, admin_client, join_errors
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+ANSWER_SECONDS: Final = 3.0
+RETRY_SECONDS: Final = 0.25
+_DENIALS: Final = ("NOAUTH", "WRONGPASS", "NOPERM", "DENIED")
+_DENIED: Final = (
+    "set RAFTERCLI_USER and RAFTERCLI_PASSWORD to those of a user with +rafter.node|gateway"
+)
+_TOO_OLD: Final = (
+    f"gateways need feature level {GUESTS_LEVEL}: upgrade all nodes, and run "
+    "`rafter-cli upgrade finalize` if the level is held"
+)
+
+
+class Invitation(NamedTuple):
+    """Settings as texts: those that identify the gateway, and the defaults from a node's files."""
+
+    identity: dict[str, str]
+    inherited: dict[str, str]
+
+
+def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invitation:
+    """Return the first invitation. Raises JoinError if all endpoints deny the credentials.
+
+    A thread that waits for a silent endpoint may outlive the call by ANSWER_SECONDS.
+    """
+    with join_errors():
+        clients = {
+            text: admin_client(Address.parse(text), config, environment, ANSWER_SECONDS)
+            for text in config.gateway.endpoints
+        }
+    answers: queue.SimpleQueue[tuple[str, Invitation | Exception]] = queue.SimpleQueue()
+    is_done, log, denying = threading.Event(), PeerLog(logger), set[str]()
+
+    def keep_asking(endpoint: str) -> None:
+        while not is_done.is_set():
+            answers.put((endpoint, _ask(clients[endpoint])))
+            is_done.wait(RETRY_SECONDS)
+
+    for endpoint in clients:
+        threading.Thread(target=keep_asking, args=[endpoint], daemon=True).start()
+    try:
+        while True:
+            endpoint, answer = answers.get()
+            if isinstance(answer, Invitation):
+                return answer
+            code = answer.code if isinstance(answer, ServerError) else type(answer).__name__
+            (denying.add if code in _DENIALS else denying.discard)(endpoint)
+            reason = f"{answer}; {_advice(answer)}" if _advice(answer) else str(answer)
+            if len(denying) == len(clients):
+                raise JoinError(f"{endpoint}: {reason}")
+            log.report(endpoint, code, LogEvent("gateway waits", endpoint=endpoint, reason=reason))
+    finally:
+        is_done.set()
+
+
+def _ask(client: Client) -> Invitation | Exception:
+    try:
+        with client:
+            reply = client.call("RAFTER.NODE", "GATEWAY", __version__, read_only=True)
+        _, token, seeds, settings = msgspec.convert(
+            reply, tuple[int, bytes, list[bytes], list[bytes]]
+        )
+        identity = {"cluster.token": token.decode(), "cluster.join": b",".join(seeds).decode()}
+        pairs = (each.decode().partition("=") for each in settings)
+        return Invitation(identity, {key: text for key, _, text in pairs if key in INHERITED_KEYS})
+    except (RafterError, OSError, ValueError, msgspec.MsgspecError) as error:
+        return error
+
+
+def _advice(error: Exception) -> str:
+    if not isinstance(error, ServerError):
+        return ""
+    if error.code in _DENIALS:
+        return _DENIED
+    return _TOO_OLD if "feature level" in str(error) or "unknown subcommand" in str(error) else ""
