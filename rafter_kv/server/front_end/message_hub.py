@@ -122,6 +122,10 @@ class MessageHub:
         """The number of messages that were dropped because a queue was full."""
         return 0
 
+    def may_stop(self, _groups: list[int], /) -> bool:
+        """Return whether other nodes know that the messages of these replicas have arrived."""
+        return True
+
     def name_added(self, kind: int, name: bytes) -> None:
         """Handle a name that got its first subscriber."""
 
