@@ -77,7 +77,7 @@ class ShardDrain(ClientDrain):
         self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
     ) -> None:
         super().__init__(boot, host, front, listeners)
-        self._leadership = host.leadership
+        self._leadership, self._services = host.leadership, host.services
 
     def begin(self) -> None:
         """Also stop taking leaderships."""
@@ -89,8 +89,9 @@ class ShardDrain(ClientDrain):
         self._leadership.hand_over()
 
     def is_drained(self) -> bool:
-        """Also whether no leadership can be transferred."""
-        return super().is_drained() and not self._leadership.has_successors()
+        """Also whether no leadership can be transferred, and the successors need no answers."""
+        is_idle = super().is_drained() and not self._leadership.has_successors()
+        return is_idle and self._front.messages.may_stop([*self._services])
 
 
 class Lingering:

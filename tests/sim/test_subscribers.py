@@ -90,6 +90,26 @@ def test_subscribers_stay_through_handovers_under_load(line, nodes):
         assert {(each.heard, each.is_closed) for each in subscribers} == {(count, False)}
 
 
+def test_subscribers_stay_when_a_busy_leader_is_stopped():
+    with scripted() as cluster:
+        leader, near, far = roles(cluster)
+        subscriber = Subscriber(cluster, far, "SUBSCRIBE news")
+        load, shard = repeat(cluster, near, 0.3, SCRIPT), cluster.nodes[leader].shards[0]
+        let_pass(cluster, 0.15)
+        drain, is_drained = shard.services.drain, []
+        shard.loop.enter(drain.begin)
+        while not any(is_drained):
+            shard.loop.enter(drain.hand_over_leadership)
+            let_pass(cluster, 0.005)
+            shard.loop.enter(lambda: is_drained.append(drain.is_drained()))
+        let_pass(cluster, 0.005)
+        cluster.nodes[leader].kill()
+        assert not load()
+        let_pass(cluster, 1.5)
+        count = int(ask(cluster, near, "GET count")[0])
+        assert (subscriber.heard, subscriber.is_closed) == (count, False)
+
+
 def test_the_replay_of_old_messages_closes_no_subscriber():
     with scripted(nodes=1) as cluster:
         ask(cluster, 1, SCRIPT)
