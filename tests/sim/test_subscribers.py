@@ -110,6 +110,16 @@ def test_subscribers_stay_when_a_busy_leader_is_stopped():
         assert (subscriber.heard, subscriber.is_closed) == (count, False)
 
 
+def test_exec_waits_for_the_messages_of_its_scripts():
+    with scripted() as cluster:
+        _, near, far = roles(cluster)
+        subscriber = Subscriber(cluster, far, "SUBSCRIBE news")
+        cluster.nodes[far].shards[0].loop.pause(0.3)
+        ask(cluster, near, "MULTI", SCRIPT, "PUBLISH other x", "EXEC")
+        let_pass(cluster, 0.01)
+        assert subscriber.heard == 1
+
+
 def test_the_replay_of_old_messages_closes_no_subscriber():
     with scripted(nodes=1) as cluster:
         ask(cluster, 1, SCRIPT)
