@@ -20,6 +20,7 @@ from tests.sim.backups import RESTORED
 from tests.sim.census import COUNTED
 from tests.sim.checks import ASLEEP, FOLLOWER_READS
 from tests.sim.faults import KINDS
+from tests.sim.gateways import INVITED_AGAIN, SERVED
 from tests.sim.growth import JOINED, REMOVED
 from tests.sim.mailboxes import PASSED
 from tests.sim.message_faults import REPLIES_LOST
@@ -27,7 +28,7 @@ from tests.sim.migrator import ABORTED, COMMITTED, CREATED
 from tests.sim.mover import MOVED
 from tests.sim.ownership import KEYS_MOVED, MIGRATION_STEPS, REROUTED
 from tests.sim.pipelines import ORDERED
-from tests.sim.plans import Plan
+from tests.sim.plans import GATEWAY_FAULTS, Plan
 from tests.sim.simulation import ALONE, Simulation
 from tests.sim.steps import STEPS
 from tests.sim.transactors import EXECUTED
@@ -185,6 +186,9 @@ class Summary:
             yield f"integrity checks passed {self.tally['check ok']} times"
         if self.tally[PASSED]:
             yield f"connections went to another shard {self.tally[PASSED]} times"
+        if self.tally[SERVED]:
+            names = (SERVED, *GATEWAY_FAULTS, INVITED_AGAIN)
+            yield ", ".join(f"{name} {self.tally[name]}" for name in names)
         yield f"backups were restored {self.tally[RESTORED]} times"
         yield f"replicas or logs were damaged for a repair {self.tally['damage']} times"
         yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
 from typing import Any
 
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
 from tests.nemesis.clients import RETRY_SECONDS, Connection, LostError, choose_database
-from tests.sim.nodes import SimNode
+from tests.sim.gateways import Entrances
 from tests.sim.plans import CLIENT_PORT, DATABASES, Plan
 
 COUNTED = "databases counted"
@@ -27,12 +26,10 @@ ANSWER_SECONDS = 12.0
 class Census:
     """Works from its creation until the last fault."""
 
-    def __init__(
-        self, world: World, loop: SimLoop, plan: Plan, nodes: Mapping[int, SimNode]
-    ) -> None:
+    def __init__(self, world: World, loop: SimLoop, plan: Plan, entrances: Entrances) -> None:
         self._world = world
         self._plan = plan
-        self._nodes = nodes
+        self._entrances = entrances
         self._database = DATABASES
         self._keys: list[bytes] = []
         self._task = loop.create_task(self._work())
@@ -48,7 +45,7 @@ class Census:
     async def _work(self) -> None:
         world = self._world
         while not self._is_over:
-            host = self._nodes[world.draw.choice(sorted(self._nodes))].host
+            host = self._entrances[world.draw.choice(sorted(self._entrances))].host
             try:
                 with contextlib.closing(await Connection.open((host, CLIENT_PORT))) as connection:
                     await choose_database(connection, self._database)

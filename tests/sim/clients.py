@@ -1,6 +1,7 @@
 """Clients of the simulated cluster: they speak RESP over the simulated network, and keep a history.
 
-Each has one connection at a time, to any shard of any node, and several commands under way on it.
+Each has one connection at a time, to a gateway or to any shard of a node, and several commands
+under way on it.
 """
 
 from __future__ import annotations
@@ -8,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections import deque
-from collections.abc import Mapping
 from typing import Any
 
 import hiredis
@@ -16,8 +16,8 @@ import hiredis
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import History, Operation, Outcome
+from tests.sim.gateways import GATEWAY, SERVED, Entrances, shard_port
 from tests.sim.intents import Intent, selection
-from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, Plan
 from tests.sim.scripts import SCRIPTS_EXECUTED
 from tests.sim.workload import Workload
@@ -55,7 +55,7 @@ class SimClient(asyncio.Protocol):
         plan: Plan,
         number: int,
         workload: Workload,
-        nodes: Mapping[int, SimNode],
+        entrances: Entrances,
     ) -> None:
         self.history = History()
         self.is_over = False
@@ -78,7 +78,7 @@ class SimClient(asyncio.Protocol):
         self._number = number
         self._connection = number
         self._workload = workload
-        self._nodes = nodes
+        self._entrances = entrances
         self._transport: asyncio.Transport | None = None
         self._is_choosing = False
         self._reader = hiredis.Reader()
@@ -93,9 +93,9 @@ class SimClient(asyncio.Protocol):
         self._loop.create_task(self._dial())
 
     async def _dial(self) -> None:
-        node = self.node = self._world.draw.choice(sorted(self._nodes))
-        host = self._nodes[node].host
-        self.port = CLIENT_PORT + self._world.draw.randint(0, self._plan.shards)
+        node = self.node = self._world.draw.choice(sorted(self._entrances))
+        host = self._entrances[node].host
+        self.port = shard_port(self._world, self._plan, self._entrances[node])
         if self._plan.moves_connections and self._world.chance(0.75):
             self.port = CLIENT_PORT
         self._connection += 1000
@@ -235,6 +235,8 @@ class SimClient(asyncio.Protocol):
         if outcome is Outcome.OK:
             self.succeeded.add(intent.key)
             self.answered[intent.command] = reply
+            if self.node >= GATEWAY:
+                self._world.tally[SERVED] += 1
             if intent.command[0] == b"EVAL":
                 self._world.tally[SCRIPTS_EXECUTED] += 1
         if intent.kind is None:

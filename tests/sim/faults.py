@@ -13,6 +13,8 @@
   (docs/internals/storage.md).
 - The same node may lose its disk, at any time when all others know it. An operator has an empty one
   take its place, which may be lost again.
+- Any gateway may end, lose power, stand still, or be cut off from some nodes or all. Its wall clock
+  may be off by hours.
 - Leaders hand over, snapshots are taken, nodes start with other limits and numbers of shards.
 
 Faults begin one after the other and overlap. `calm` ends them all: what then does not come back is
@@ -34,6 +36,7 @@ from rafterd.testing.fake_file_system import FakeFileSystem
 from rafterd.testing.network import Network
 from rafterd.testing.world import World
 from tests.sim.damage import HARMS, condemn, missing_redundancy
+from tests.sim.gateways import SimGateway
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.plans import Plan
@@ -60,6 +63,7 @@ class Faults:
         world: World,
         network: Network,
         nodes: dict[int, SimNode],
+        gateways: dict[int, SimGateway],
         plan: Plan,
         operator: Operator,
         steps: Callable[[], set[str]],
@@ -68,6 +72,7 @@ class Faults:
         self._world = world
         self._network = network
         self._nodes = nodes
+        self._gateways = gateways
         self._plan = plan
         self._operator = operator
         self._steps = steps
@@ -95,6 +100,8 @@ class Faults:
         for node in self._nodes.values():
             node.message_faults.calm()
             node.disk.files.clear_failures()
+        for gateway in self._gateways.values():
+            gateway.message_faults.calm()
 
     def _next_seconds(self) -> float:
         return self._world.between(0.2, 3.0) * self._plan.fault_interval_seconds
@@ -329,6 +336,41 @@ class Faults:
         node.kill()
         return lambda: _start(node)
 
+    # ---- gateways -----------------------------------------------------------------------------
+
+    def _gateway(self) -> SimGateway:
+        return self._gateways[self._world.draw.choice(sorted(self._gateways))]
+
+    def gateway_crash(self) -> End | None:
+        gateway, draw = self._gateway(), self._world.draw
+        if not gateway.is_up:
+            return None
+        action = draw.choice((gateway.kill_shard, gateway.kill, gateway.lose_power))
+        action()
+        if gateway.is_up:
+            return _nothing
+        gateway.is_kept_down = True
+        gateway.clock.jump(draw.choice((0.0, draw.uniform(-WALL_SECONDS_MAX, WALL_SECONDS_MAX))))
+        return lambda: _start(gateway)
+
+    def gateway_pause(self) -> End | None:
+        shard = self._gateway().shard
+        if shard is None:
+            return None
+        shard.loop.pause(1e6)
+        return shard.loop.resume
+
+    def gateway_cut(self) -> End | None:
+        """Break its connections, or cut it off from nodes, one way or both."""
+        own, draw = self._gateway().host, self._world.draw
+        if self._world.chance(0.25):
+            self._network.break_some(own, draw.random())
+            return _nothing
+        hosts = [node.host for _, node in sorted(self._nodes.items())]
+        hosts = draw.sample(hosts, draw.choice((1, len(hosts), draw.randint(1, len(hosts)))))
+        there, back = [(own, host) for host in hosts], [(host, own) for host in hosts]
+        return self._cut(draw.choice((there, back, there + back)))
+
     # ---- clocks -------------------------------------------------------------------------------
 
     def clock_drift(self) -> End | None:
@@ -500,7 +542,13 @@ class Faults:
         return _nothing
 
 
-SPECIAL_KINDS = {"damage": Faults.damage, "wake alone": Faults.wake_alone}
+SPECIAL_KINDS = {
+    "damage": Faults.damage,
+    "wake alone": Faults.wake_alone,
+    "gateway crash": Faults.gateway_crash,
+    "gateway pause": Faults.gateway_pause,
+    "gateway cut": Faults.gateway_cut,
+}
 """Faults that are not drawn by default."""
 KINDS: dict[str, Callable[[Faults], End | None]] = {
     "drop": Faults.drop,
@@ -541,7 +589,7 @@ def _lower(target: object, name: str, amount: float) -> None:
     setattr(target, name, max(0.0, getattr(target, name) - amount))
 
 
-def _start(node: SimNode) -> None:
+def _start(node: SimNode | SimGateway) -> None:
     node.is_kept_down = False
     node.power_up()
 

@@ -12,6 +12,7 @@ from rafterd.cluster_map.sharding_changes import CANCELLED, table_of
 from rafterd.testing.world import World
 from tests.sim.clients import SimClient
 from tests.sim.faults import Faults
+from tests.sim.gateways import Entrances, SimGateway
 from tests.sim.intents import Intent
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.ownership import COPYING, Ownership
@@ -43,6 +44,7 @@ class Migrator:
         world: World,
         plan: Plan,
         nodes: Mapping[int, SimNode],
+        entrances: Entrances,
         ownership: Ownership,
         faults: Faults,
         client: SimClient,
@@ -51,6 +53,7 @@ class Migrator:
         self._world = world
         self._plan = plan
         self._nodes = nodes
+        self._entrances = entrances
         self._ownership = ownership
         self._faults = faults
         self._client = client
@@ -144,7 +147,7 @@ class Migrator:
     def _lose_replies(self) -> None:
         """Have commands executed before the handover, and their router ask again after it."""
         world = self._world
-        node = self._nodes.get(world.draw.choice(self._load).node)
+        node = self._entrances.get(world.draw.choice(self._load).node)
         if node is not None:
             world.note(f"node {node.node} loses replies")
             node.message_faults.loses_replies_until = world.now + world.between(0.1, 1.5)
@@ -180,6 +183,11 @@ class Migrator:
                 rerouter = shard.services.host.rerouter
                 if not node.is_damaged and (rerouter.table != table or rerouter._is_busy):
                     yield f"shard {shard.name} reroutes, or has the outdated {rerouter.table}"
+        for gateway in self._entrances.values():
+            if isinstance(gateway, SimGateway) and gateway.shard is not None:
+                rerouter = gateway.shard.services.host.rerouter
+                if rerouter.table != table or rerouter._is_busy:
+                    yield f"gateway {gateway.node} reroutes, or has the outdated {rerouter.table}"
         for number, group, machine in self._machines():
             own = machine.migration.table
             if machine.migration.moving is not None or machine.is_mid_entry:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import count, pairwise
 from typing import Any, NamedTuple
 
@@ -16,7 +16,7 @@ from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.nemesis.clients import RETRY_SECONDS, Connection, LostError, encode
 from tests.sim.clients import NOT_EXECUTED, PATIENCE_SECONDS
-from tests.sim.nodes import SimNode
+from tests.sim.gateways import Entrances
 from tests.sim.plans import CLIENT_PORT, Plan
 from tests.sim.serial_order import READS, Request, Words, unexplained
 
@@ -44,12 +44,12 @@ class Pipelines:
         world: World,
         loop: SimLoop,
         plan: Plan,
-        nodes: Mapping[int, SimNode],
+        entrances: Entrances,
         tags: Sequence[bytes],
     ) -> None:
         self._world = world
         self._plan = plan
-        self._nodes = nodes
+        self._entrances = entrances
         self._tags = tags
         self._numbers = count(1)
         self._moment = 0
@@ -90,7 +90,7 @@ class Pipelines:
     async def _work(self, *, is_reader: bool) -> None:
         world, used = self._world, self._sets[-1]
         while not self._is_over:
-            host = self._nodes[world.draw.choice(sorted(self._nodes))].host
+            host = self._entrances[world.draw.choice(sorted(self._entrances))].host
             number = next(self._numbers)
             try:
                 with contextlib.closing(await Connection.open((host, CLIENT_PORT))) as connection:

@@ -32,6 +32,11 @@ MOVES_SHARE = 0.25
 """The share of current-version plans with membership changes."""
 TRANSACTIONS_SHARE = 0.5
 """The share of current-version plans with transaction clients."""
+GATEWAYS_SHARE = 0.25
+"""The share of current-version plans with gateways, from GATEWAYS_FIRST_SEED on."""
+GATEWAYS_FIRST_SEED = 10_000
+"""Tests name seeds below it, whose runs must stay what they were."""
+GATEWAY_FAULTS = ("gateway crash", "gateway pause", "gateway cut")
 LEAD_SECONDS = 2.0
 """The faults begin no later than this after the start."""
 
@@ -89,6 +94,8 @@ class Plan:
     """Whether transactions have one writer, and clients that keep reading its single keys."""
     moves_connections: bool = False
     """Whether connections to the shared port move between the shards all the time."""
+    gateways: int = 0
+    """How many gateways there are. Clients connect to them as often as to a node."""
 
     @property
     def has_repairs(self) -> bool:
@@ -153,6 +160,7 @@ class Plan:
             f"{', searches' if self.has_searches else ''}"
             f"{', filters' if self.has_filters else ''}"
             f"{', readers' if self.has_readers else ''}"
+            f"{f', {self.gateways} gateways' if self.gateways else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
         )
@@ -273,6 +281,25 @@ def with_readers(plan: Plan) -> Plan:
     return dataclasses.replace(plan, groups=max(plan.groups, 4), starts_old=False, has_readers=True)
 
 
+def with_gateways(plan: Plan) -> Plan:
+    """Return a plan with one to three gateways. If it has faults, they get their own too."""
+    if plan.gateways:
+        return plan
+    own = random.Random(plan.fault_seconds)
+    count = own.randint(1, len(GATEWAY_FAULTS)) if plan.fault_kinds else 0
+    kinds = (*plan.fault_kinds, *own.sample(GATEWAY_FAULTS, count))
+    return dataclasses.replace(
+        plan, gateways=own.randint(1, 3), starts_old=False, fault_kinds=kinds
+    )
+
+
+def with_share_of_gateways(plan: Plan, seed: int) -> Plan:
+    """Return the plan with gateways, if its seed is one of those that always have some."""
+    may_have = seed >= GATEWAYS_FIRST_SEED and not plan.starts_old
+    is_drawn = random.Random(plan.fault_seconds + 1).random() < GATEWAYS_SHARE
+    return with_gateways(plan) if may_have and is_drawn else plan
+
+
 def host_of(node: int) -> str:
     """Return the address of a node's host."""
     return f"127.0.1.{node}"
@@ -377,6 +404,11 @@ def make_config(
         plan.nodes, node, shards, plan.groups, plan.replication,
         plan.tick_milliseconds, plan.election_timeout_ticks, invitation,
     )  # fmt: skip
+    return with_settings(config, settings)
+
+
+def with_settings(config: Config, settings: dict[str, int | float | str]) -> Config:
+    """Return a configuration with these values, which are not checked."""
     for name, value in settings.items():
         section, key = name.split(".")
         changed = msgspec.structs.replace(getattr(config, section), **{key: value})

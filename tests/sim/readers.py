@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from typing import Any
 
@@ -16,7 +16,7 @@ from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
 from tests.nemesis.clients import RETRY_SECONDS, Connection, LostError
 from tests.sim.clients import PATIENCE_SECONDS
-from tests.sim.nodes import SimNode
+from tests.sim.gateways import Entrances
 from tests.sim.plans import CLIENT_PORT, Plan
 from tests.sim.serial_order import Words
 
@@ -51,10 +51,10 @@ class Readers:
         world: World,
         loop: SimLoop,
         plan: Plan,
-        nodes: Mapping[int, SimNode],
+        entrances: Entrances,
         tags: Sequence[bytes],
     ) -> None:
-        self._world, self._plan, self._nodes, self._tags = world, plan, nodes, tags
+        self._world, self._plan, self._entrances, self._tags = world, plan, entrances, tags
         self._numbers = count()
         self._states = self._new_states()
         self._is_over = False
@@ -85,7 +85,7 @@ class Readers:
             self._world.after(self._world.between(*PAUSE_SECONDS), self._burst_regularly)
 
     def _any_host(self) -> str:
-        return self._nodes[self._world.draw.choice(sorted(self._nodes))].host
+        return self._entrances[self._world.draw.choice(sorted(self._entrances))].host
 
     def _new_states(self) -> _States:
         tags = self._world.draw.sample(self._tags, KEYS)

@@ -12,6 +12,7 @@ import pytest
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
 from tests.nemesis.clients import Connection, LostError
+from tests.sim.gateways import SimGateway
 from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, make_plan
 from tests.sim.simulation import Cluster
@@ -27,21 +28,25 @@ def scripted(
     seed: int = 1,
     groups: int = 1,
     *,
+    gateways: int = 0,
     moves_connections: bool = False,
     settings: Mapping[str, int] | None = None,
 ) -> Iterator[Cluster]:
-    """Run nodes until they take all commands."""
+    """Run nodes and gateways until they take all commands.
+
+    Gateways have the numbers from `GATEWAY` on, which the functions below take like those of nodes.
+    """
     world = World(seed)
     with determined_by(world):
         plan = dataclasses.replace(
             make_plan(world.draw, ()), nodes=nodes, replication=replication or nodes,
-            groups=groups, shards=shards, moves_connections=moves_connections,
+            groups=groups, shards=shards, gateways=gateways, moves_connections=moves_connections,
             starts_old=False, has_moves=False, buggify_chance=0.0, delay_seconds=(1e-4, 1e-3),
             sync_seconds=(1e-4, 1e-3),
             settings={"storage.segment_bytes": 64 << 10, **(settings or {})},
         )  # fmt: skip
         cluster = Cluster(world, plan)
-        for node in cluster.nodes.values():
+        for node in (*cluster.nodes.values(), *cluster.gateways.values()):
             node.start()
         cluster._await_start()
         world.run_until(world.now + 1.0)
@@ -64,7 +69,7 @@ def send(
 
     async def talk() -> None:
         try:
-            address = cluster.nodes[node].host, port
+            address = cluster.entrances[node].host, port
             with contextlib.closing(await Connection.open(address)) as connection:
                 commands = [tuple(line.encode().split()) for line in lines]
                 while gap_seconds and len(commands) > 1:
@@ -98,7 +103,7 @@ def repeat(cluster: Cluster, node: int, seconds: float, *lines: str) -> Callable
     end_seconds = cluster.world.now + seconds
 
     async def talk() -> None:
-        address = cluster.nodes[node].host, CLIENT_PORT
+        address = cluster.entrances[node].host, CLIENT_PORT
         with contextlib.closing(await Connection.open(address)) as connection:
             while cluster.world.now < end_seconds:
                 connection.send([tuple(line.encode().split()) for line in lines])
@@ -119,6 +124,6 @@ def let_pass(cluster: Cluster, seconds: float) -> None:
     cluster.world.run_until(cluster.world.now + seconds)
 
 
-def bring_back(node: SimNode) -> None:
+def bring_back(node: SimNode | SimGateway) -> None:
     node.is_kept_down = False
     node.start()

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from rafter_kv.data.search.libraries import LIBRARIES
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
 from tests.nemesis.clients import RETRY_SECONDS, Connection, LostError
-from tests.sim.nodes import SimNode
+from tests.sim.gateways import Entrances, shard_port
 from tests.sim.plans import CLIENT_PORT, Plan
 from tests.support.search_model import (
     PREFIX,
@@ -49,11 +49,9 @@ _CALL = b"return redis.call(unpack(ARGV))"
 class Searchers:
     """Work from their creation until the last fault."""
 
-    def __init__(
-        self, world: World, loop: SimLoop, plan: Plan, nodes: Mapping[int, SimNode]
-    ) -> None:
+    def __init__(self, world: World, loop: SimLoop, plan: Plan, entrances: Entrances) -> None:
         LIBRARIES.load()  # on a thread, it would take real time
-        self._world, self._plan, self._nodes = world, plan, nodes
+        self._world, self._plan, self._entrances = world, plan, entrances
         self._is_json = world.chance(0.5)
         self._is_created = False
         self._states: list[dict[bytes, Document]] = [{}]
@@ -73,10 +71,11 @@ class Searchers:
     async def _repeat(self, step: Callable[[Connection], Awaitable[None]]) -> None:
         world = self._world
         while world.now < self._plan.work_seconds:
-            host = self._nodes[world.draw.choice(sorted(self._nodes))].host
-            port = CLIENT_PORT + world.draw.randint(0, self._plan.shards) * (step != self._write)
+            entrance = self._entrances[world.draw.choice(sorted(self._entrances))]
+            port = shard_port(world, self._plan, entrance)
+            address = entrance.host, CLIENT_PORT if step == self._write else port
             try:
-                with contextlib.closing(await Connection.open((host, port))) as connection:
+                with contextlib.closing(await Connection.open(address)) as connection:
                     while world.now < self._plan.work_seconds:
                         await step(connection)
                         pause_seconds = world.draw.uniform(*PAUSE_SECONDS)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Container, Generator
-from typing import Any, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
 from rafter_core.features import RELEASED_LEVEL
@@ -23,6 +23,7 @@ from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.host.groups import Groups
 from rafterd.multiraft.host.interfaces import Surroundings
 from rafterd.multiraft.host.replica_making import RecoveredReplica
+from rafterd.shard.client_services import ClientServices
 from rafterd.shard.services import ShardServices
 from rafterd.testing.disks import ProcessFiles
 from rafterd.testing.loops import SimLoop
@@ -32,6 +33,7 @@ from tests.sim.checks import Checks
 from tests.sim.message_faults import MessageFaults
 
 Machine = TypeVar("Machine", bound=StateMachine)
+Services = TypeVar("Services", bound=ClientServices)
 
 HEARTBEAT_TICKS = 3
 SLOW_TICKS = 10
@@ -190,7 +192,7 @@ class SimHost(KvHost):
         return groups
 
 
-class SimShard:
+class SimMain(Generic[Services]):
     """The life of one shard process, as `rafterd.shard.main.ShardMain` leads it."""
 
     def __init__(
@@ -201,8 +203,7 @@ class SimShard:
         environment: Environment,
         checks: Checks,
         faults: MessageFaults,
-        on_fatal: Callable[[SimShard, BaseException], None],
-        is_old: bool,
+        on_fatal: Callable[[Self, BaseException], None],
     ) -> None:
         self.boot = boot
         self.loop = loop
@@ -211,14 +212,12 @@ class SimShard:
         self._checks = checks
         self._faults = faults
         self._on_fatal = on_fatal
-        self._is_old = is_old
         self._tick_seconds = boot.config.raft.tick_milliseconds / 1000
         self._ticks = 0
         self._next_tick_seconds = 0.0
         self._is_started = False
         self.is_serving = False
-        self.services: ShardServices
-        self.files: ProcessFiles
+        self.services: Services
 
     @property
     def name(self) -> str:
@@ -226,25 +225,14 @@ class SimShard:
 
     def start(self) -> None:
         """Begin; raises StorageError and OSError, as the real one does."""
-        make_host = functools.partial(SimHost, self._checks, self._faults, self._is_old)
-        self.services = ShardServices(
-            self.boot, self.loop, self._fatal, self._environment, make_host
-        )
-        images: Any = SimImages(self.loop, self.services.host.snapshots, self._checks.images)
-        self.services._data_groups.images = images
-        checker: Any = self.services.checker
-        checker._conclude = functools.partial(self._conclude_check, checker._conclude)
+        self.services = self._make_services()
         starting = self.loop.create_task(self.services.start())
         starting.add_done_callback(self._started)
         self._next_tick_seconds = self.loop.time()
         self._on_tick()
 
-    def _conclude_check(
-        self, conclude: Callable[..., None], replica: Replica, state: str, detail: str, faulty: int
-    ) -> None:
-        if replica.is_leader:
-            self._checks.saw_verdict(replica.group, state, detail)
-        conclude(replica, state, detail, faulty)
+    def _make_services(self) -> Services:
+        raise NotImplementedError
 
     def _fatal(self, error: BaseException) -> None:
         if not self.loop.is_dead:
@@ -297,3 +285,29 @@ class SimShard:
             return
         self.boot.shared.set_counter(self.boot.shard, Counter.STATE, ShardState.SERVING)
         self._world.note(f"shard {self.name} serves")
+
+
+class SimShard(SimMain[ShardServices]):
+    """A shard process of a node."""
+
+    files: ProcessFiles
+
+    def __init__(self, *arguments: Any, is_old: bool) -> None:
+        super().__init__(*arguments)
+        self._is_old = is_old
+
+    def _make_services(self) -> ShardServices:
+        make_host = functools.partial(SimHost, self._checks, self._faults, self._is_old)
+        services = ShardServices(self.boot, self.loop, self._fatal, self._environment, make_host)
+        images: Any = SimImages(self.loop, services.host.snapshots, self._checks.images)
+        services._data_groups.images = images
+        checker: Any = services.checker
+        checker._conclude = functools.partial(self._conclude_check, checker._conclude)
+        return services
+
+    def _conclude_check(
+        self, conclude: Callable[..., None], replica: Replica, state: str, detail: str, faulty: int
+    ) -> None:
+        if replica.is_leader:
+            self._checks.saw_verdict(replica.group, state, detail)
+        conclude(replica, state, detail, faulty)

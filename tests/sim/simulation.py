@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import traceback
+from collections import ChainMap
 from collections import Counter as Tally
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
@@ -31,6 +32,7 @@ from tests.sim.clients import SimClient
 from tests.sim.cycles import dropped_cycles
 from tests.sim.damage import missing_redundancy
 from tests.sim.faults import KINDS, Faults
+from tests.sim.gateways import GATEWAY, Entrances, SimGateway, unfinished
 from tests.sim.growth import Growth
 from tests.sim.intents import Intent
 from tests.sim.migrator import GROUPS_MAX, Migrator
@@ -38,7 +40,7 @@ from tests.sim.mover import Mover
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.pipelines import Pipelines
-from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
+from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan, with_share_of_gateways
 from tests.sim.readers import Readers
 from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
@@ -114,7 +116,8 @@ class Simulation:
         """Run to the end or to the first violation. Called once."""
         with determined_by(self.world):
             # All of it is gone when the world's reign ends, tasks of processes that live included.
-            plan = self._change(make_plan(self.world.draw, self._kinds))
+            plan = make_plan(self.world.draw, self._kinds)
+            plan = self._change(with_share_of_gateways(plan, self.world.seed))
             result = Cluster(self.world, plan).run()
             cancel_fibers()
             return result
@@ -132,10 +135,16 @@ class Cluster:
         self._group_of = self.checks.ownership.group_of
         self._founders = range(1, self.plan.nodes + 1)
         self.nodes = {node: self._make_node(node) for node in self._founders}
-        self.operator = Operator(self.world, self.nodes, self._make_idle_client)
+        self.gateways = {
+            number: SimGateway(world, self.network, self.checks, plan, number, self.nodes)
+            for number in range(GATEWAY, GATEWAY + plan.gateways)
+        }
+        self.entrances: Entrances = ChainMap[int, Any](self.nodes, self.gateways)
+        self.operator = Operator(self.world, self.nodes, self._make_operator_client)
         self.faults = Faults(
-            self.world, self.network, self.nodes, self.plan, self.operator, self._steps
-        )
+            self.world, self.network, self.nodes, self.gateways, self.plan, self.operator,
+            self._steps,
+        )  # fmt: skip
         self.workload = Workload(
             self.world.draw,
             max(plan.groups, GROUPS_MAX) if plan.has_migrations else plan.groups,
@@ -202,6 +211,7 @@ class Cluster:
                 self._mover.finish()  # groups may have been created or emptied
         if backup is not None:
             self._await_backup(backup)
+        self._await_gateways()
         self._finish_clients()
         self._finish_takers(takers)
         self._read_back()
@@ -210,6 +220,7 @@ class Cluster:
         self._outlive_sick_disk()
         if plan.ends_alone:
             self._lose_all_but_one()
+            self._await_gateways()
             self._read_back()
             self._compare_replicas()
         if migrator is not None:
@@ -223,7 +234,7 @@ class Cluster:
     def _start_nodes(self) -> None:
         """Start the cluster. It needs all its nodes, so only some runs have faults before that."""
         world, plan = self.world, self.plan
-        for node in self.nodes.values():
+        for node in (*self.nodes.values(), *self.gateways.values()):
             world.after(world.draw.uniform(0.0, 0.5), node.start)
         if plan.has_migrations or plan.is_calm or plan.has_readers:
             self._await_start()
@@ -237,19 +248,19 @@ class Cluster:
             return all(
                 node.shards and node._shared.feature_level == FEATURE_LEVEL
                 for node in self.nodes.values()
-            )
+            ) and all(gateway.is_serving for gateway in self.gateways.values())
 
         self.world.wait(DRAIN_SECONDS, lambda: is_up() and not self._groups_without_leader())
 
     def _begin_searches(self) -> None:
         if self.plan.has_searches:
             loop = self._make_loop("of searches")
-            self._searchers = Searchers(self.world, loop, self.plan, self.nodes)
+            self._searchers = Searchers(self.world, loop, self.plan, self.entrances)
 
     def _begin_readers(self) -> None:
         if self.plan.has_readers:
             loop = self._make_loop("of readers")
-            self._readers = Readers(self.world, loop, self.plan, self.nodes, self.workload.tags)
+            self._readers = Readers(self.world, loop, self.plan, self.entrances, self.workload.tags)
 
     def _race_handover(self) -> None:
         if self._pipelines is not None:
@@ -259,14 +270,14 @@ class Cluster:
 
     def _begin_migrations(self) -> Migrator:
         migrator = Migrator(
-            self.world, self.plan, self.nodes, self.checks.ownership, self.faults,
-            self._make_idle_client(), self.workload.tags,
+            self.world, self.plan, self.nodes, self.entrances, self.checks.ownership, self.faults,
+            self._make_operator_client(), self.workload.tags,
         )  # fmt: skip
         loop = self._make_loop("of pipelines")
-        self._pipelines = Pipelines(self.world, loop, self.plan, self.nodes, self.workload.tags)
+        self._pipelines = Pipelines(self.world, loop, self.plan, self.entrances, self.workload.tags)
         migrator.begin(self.clients, self._race_handover)
         if self.world.chance(CENSUS_CHANCE):
-            self._census = Census(self.world, self._make_loop("census"), self.plan, self.nodes)
+            self._census = Census(self.world, self._make_loop("census"), self.plan, self.entrances)
         return migrator
 
     def _make_node(self, node: int, invitation: Invitation | None = None) -> SimNode:
@@ -274,7 +285,7 @@ class Cluster:
 
     def _make_mover(self) -> Mover:
         growth = Growth(self.world, self.nodes, self.plan.nodes, self._make_node)
-        client = self._make_client(self.plan.clients)
+        client = self._make_client(self.plan.clients, self.nodes)
         return Mover(self.world, self.nodes, self.plan, client, growth)
 
     def _steps(self) -> set[str]:
@@ -288,17 +299,21 @@ class Cluster:
 
     def _make_transactors(self) -> Transactors:
         loop = self._make_loop("of transactions")
-        return Transactors(self.world, loop, self.plan, self.nodes, self._group_of)
+        return Transactors(self.world, loop, self.plan, self.entrances, self._group_of)
 
-    def _make_client(self, number: int) -> SimClient:
+    def _make_client(self, number: int, at: Entrances | None = None) -> SimClient:
         loop = self._make_loop(str(number))
-        return SimClient(self.world, loop, self.plan, number, self.workload, self.nodes)
+        return SimClient(self.world, loop, self.plan, number, self.workload, at or self.entrances)
 
-    def _make_idle_client(self, place: int = 0) -> SimClient:
+    def _make_idle_client(self, place: int = 0, at: Entrances | None = None) -> SimClient:
         """Return one that asks nothing by itself."""
-        client = self._make_client(len(self.clients) + place)
+        client = self._make_client(len(self.clients) + place, at)
         client.left = 0
         return client
+
+    def _make_operator_client(self) -> SimClient:
+        """Return an idle one that connects only to nodes."""
+        return self._make_idle_client(at=self.nodes)
 
     def _make_takers(self) -> Takers:
         """Let some clients wait for values."""
@@ -332,13 +347,29 @@ class Cluster:
         )
         for group in self._groups_without_leader():
             world.violated(f"group {group} has no leader, long after the last fault")
-        prober = self._make_idle_client()
+        prober = self._make_operator_client()
         world.wait(
             SETTLE_SECONDS + (COMMIT_TIMEOUTS - LEADER_TIMEOUTS) * timeout,
             lambda: self._has_committed(prober),
         )
         if not self._has_committed(prober):
             world.violated("a group has a leader and commits nothing, long after the last fault")
+
+    def _await_gateways(self) -> None:
+        """See that every gateway commits in every group, and that the nodes know no other."""
+        if not (self.gateways and self._is_level_raised):
+            return
+        nodes = [node for node in self.nodes.values() if not (node.is_damaged or node.is_lost)]
+        if len(nodes) < len(self.nodes) and self._live_groups() != self._groups():
+            return
+        self.world.wait(DRAIN_SECONDS, lambda: not any(unfinished(self.gateways, nodes)))
+        for problem in unfinished(self.gateways, nodes):
+            self.world.violated(f"long after the last fault, {problem}")
+        for number, gateway in self.gateways.items():
+            prober = self._make_idle_client(at={number: gateway})
+            self.world.wait(DRAIN_SECONDS, functools.partial(self._has_committed, prober))
+            if not self._has_committed(prober):
+                self.world.violated(f"commands fail at gateway {number}, long after the last fault")
 
     def _outlive_sick_disk(self) -> None:
         """Check that commands succeed on a healthy majority while a leader's disk is sick."""
@@ -667,7 +698,7 @@ class Cluster:
             node.is_lost = False
 
     def _begin_backup(self) -> Backup:
-        backup = Backup(self.world, self._make_idle_client(), self.checks.images)
+        backup = Backup(self.world, self._make_operator_client(), self.checks.images)
         self.world.after(self.world.draw.uniform(0.0, self.plan.fault_seconds), backup.begin)
         return backup
 
@@ -682,10 +713,12 @@ class Cluster:
         self.world.tally[RESTORED] += 1
         for node in self.nodes.values():
             node.retire()
+        for gateway in self.gateways.values():
+            gateway.kill()
         nodes, groups = self.world.draw.randint(1, 3), self.world.draw.randint(1, 3)
         plan = dataclasses.replace(
             self.plan, nodes=nodes, replication=nodes, groups=groups, shards=1, has_moves=False,
-            has_migrations=False,
+            has_migrations=False, gateways=0,
         )  # fmt: skip
         other = Cluster(self.world, plan)
         for node in other.nodes.values():

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
@@ -18,7 +18,7 @@ from tests.nemesis.clients import RETRY_SECONDS, Address, Client, Connection, Lo
 from tests.nemesis.feed_audit import FeedAudit
 from tests.nemesis.judge import READERS_FROM, read_all
 from tests.nemesis.workload import LEASES, OF_SEVERAL_GROUPS, Object, Team, keys_of
-from tests.sim.nodes import SimNode
+from tests.sim.gateways import Entrances
 from tests.sim.plans import CLIENT_PORT, Plan, host_of
 
 CLIENTS = 4
@@ -44,13 +44,13 @@ class Transactors:
         world: World,
         loop: SimLoop,
         plan: Plan,
-        nodes: Mapping[int, SimNode],
+        entrances: Entrances,
         group_of: Callable[[bytes], int],
     ) -> None:
         self._world = world
         self._loop = loop
         self._plan = plan
-        self._nodes = nodes
+        self._entrances = entrances
         self._group_of = group_of
         sorts = world.draw.sample(OF_SEVERAL_GROUPS, len(OF_SEVERAL_GROUPS))
         self._team = Team(int(plan.databases > 1), world.draw, sorts)
@@ -88,7 +88,7 @@ class Transactors:
             self._tasks.append(self._loop.create_task(self._work(client)))
 
     def _any_address(self) -> Address:
-        return self._nodes[self._world.draw.choice(sorted(self._nodes))].host, CLIENT_PORT
+        return self._entrances[self._world.draw.choice(sorted(self._entrances))].host, CLIENT_PORT
 
     async def _work(self, client: Client | FeedAudit) -> None:
         """Run a client, but for the times in which all rest."""

@@ -17,8 +17,9 @@ BUILD = "RAFTER_COMPILE=1 RAFTER_PROFILE=1 make compile programs"
 UNIT_TESTS = ("tests/core/", "tests/kv/", "tests/transport/", "tests/daemon/", "tests/deploy/")
 SIM_OPTIONS = (
     "migrations", "repairs", "searches", "filters", "readers", "checks", "moving-connections",
+    "gateways",
 )  # fmt: skip
-"""What the simulator does only on request."""
+"""What the simulator does only on request, or seldom."""
 
 
 def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
