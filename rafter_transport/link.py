@@ -55,6 +55,14 @@ class Link(Protocol):
         """Close immediately, discarding unsent data."""
 
 
+def socket_address(transport: asyncio.BaseTransport, kind: str) -> object:
+    """Return the "sockname" or "peername" of a transport; None if it is not known any more."""
+    try:
+        return transport.get_extra_info(kind)
+    except AttributeError:  # from uvloop, once it has closed a connection that was reset at once
+        return None
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SocketLink:
     """A Link over a stream socket: TCP between nodes, a Unix socketpair between shards.
@@ -121,7 +129,7 @@ class SocketLink:
     @property
     def peer_host(self) -> str:
         """The other end's address, for logs."""
-        name = None if self._transport is None else self._transport.get_extra_info("peername")
+        name = None if self._transport is None else socket_address(self._transport, "peername")
         return str(name[0]) if isinstance(name, tuple) and name else "unknown"
 
     def peer_certificate(self) -> dict[str, Any] | None:
@@ -170,8 +178,8 @@ class SocketLink:
         port (simultaneous open). Such a connection would keep the peer from binding the port.
         """
         assert self._transport is not None
-        sockname = self._transport.get_extra_info("sockname")
-        return bool(sockname == self._transport.get_extra_info("peername"))
+        own = socket_address(self._transport, "sockname")
+        return own is not None and own == socket_address(self._transport, "peername")
 
     def descriptor(self) -> int:
         """Return the descriptor of the socket, or -1."""

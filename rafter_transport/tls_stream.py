@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable
 from typing import Any, Final, cast
 
+from rafter_transport.link import socket_address
 from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
@@ -227,5 +228,5 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         self.abort()
 
     def _report_refusal(self, reason: str) -> None:
-        peer = self._plain.get_extra_info("peername")
+        peer = socket_address(self._plain, "peername")
         self._on_refused(str(peer[0]) if isinstance(peer, tuple) and peer else "unknown", reason)

@@ -79,6 +79,28 @@ class ClosingTransport(asyncio.Transport):
         self.payloads.append(data[len(frame_header(0)) :])
 
 
+class ResetTransport(asyncio.Transport):
+    """Acts as uvloop does once it has closed a connection that was reset at once."""
+
+    def get_extra_info(self, name, default=None):
+        if name == "peername":
+            raise AttributeError("'NoneType' object has no attribute 'getpeername'")
+        return ("127.0.0.1", 1) if name == "sockname" else default
+
+
+def test_a_connection_that_was_reset_at_once_is_an_ordinary_failure_to_connect() -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        link = SocketLink(1000, on_frame=print, on_lost=lambda _: None, loop=loop)
+        link.connection_made(ResetTransport())
+        assert not link.is_connected_to_itself()
+        assert link.peer_host == "unknown"
+        with pytest.raises(ConnectionResetError):
+            link.tune(1.0)
+
+    run("uvloop", main())
+
+
 @every_loop
 def test_nothing_is_written_to_a_transport_that_has_closed_itself(loop_kind: str) -> None:
     async def main() -> None:
