@@ -121,7 +121,8 @@ class GuestDesk:
             client = format_address(hello.client_host, hello.client_port)
             row = GuestRow(guest, hello.peer_host, client, greet.version, hello.feature_level)
             self._rows[guest], self._is_shared = row, False
-        if self._shared.get(0, Counter.STATE) == ShardState.SERVING:  # so it knows the users
+        is_serving = self._shared.get(0, Counter.STATE) == ShardState.SERVING
+        if is_serving and not self._front.clients.awaits_users:
             clock = self._host.clock
             greeting = Greeting(clock.epoch_ms + clock.elapsed_ms(), *self._settings.of_files())
             self._answer(guest, greet.number, greeting)

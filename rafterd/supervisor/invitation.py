@@ -77,16 +77,19 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
         is_done.set()
 
 
+def parse_invitation(reply: object) -> Invitation:
+    """Read the reply to RAFTER.NODE GATEWAY. Raises ValueError."""
+    _, token, seeds, settings = msgspec.convert(reply, tuple[int, bytes, list[bytes], list[bytes]])
+    identity = {"cluster.token": token.decode(), "cluster.join": b",".join(seeds).decode()}
+    pairs = (each.decode().partition("=") for each in settings)
+    return Invitation(identity, {key: text for key, _, text in pairs if key in INHERITED_KEYS})
+
+
 def _ask(client: Client) -> Invitation | Exception:
     try:
         with client:
             reply = client.call("RAFTER.NODE", "GATEWAY", __version__, read_only=True)
-        _, token, seeds, settings = msgspec.convert(
-            reply, tuple[int, bytes, list[bytes], list[bytes]]
-        )
-        identity = {"cluster.token": token.decode(), "cluster.join": b",".join(seeds).decode()}
-        pairs = (each.decode().partition("=") for each in settings)
-        return Invitation(identity, {key: text for key, _, text in pairs if key in INHERITED_KEYS})
+        return parse_invitation(reply)
     except (RafterError, OSError, ValueError, msgspec.MsgspecError) as error:
         return error
 

@@ -199,7 +199,7 @@ class Peer:
     ) -> None:
         self.hello = hello
         self.recorder = recorder or Recorder()
-        self.registry = Registry(hello.node_id, nodes)
+        self.registry = Registry(hello.node_id, nodes, is_guest=hello.is_guest)
         self.exchanger = Exchanger(
             hello=hello,
             registry=self.registry,

@@ -10,6 +10,7 @@ from rafter_kv.data.commands.inspection import MEMORY_HELP
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import OK
 from rafter_kv.server.commands.local_command import server_commands
+from rafter_kv.server.front_end.gateway import NEEDS_NODE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -34,6 +35,8 @@ local: Final = server_commands(group="server")
 @local(b"MEMORY|STATS", 2, (), "4.0.0", "Returns the memory that the node uses.", tips=_TIPS,
        differs="Has no fields about hash tables and the allocator.")  # fmt: skip
 def _stats(connection: ClientConnection, _command: list[bytes]) -> Result:
+    if connection.front_end.clients.gateway is not None:
+        return NEEDS_NODE
     info = connection.front_end.server_info()
     used, peak, resident, _ = _sizes(info)
     keys = sum(int(found[1]) for text in info.get("Keyspace", {}).values()
@@ -64,6 +67,8 @@ def _sizes(info: Mapping[str, Mapping[str, object]]) -> tuple[int, int, int, int
 @local(b"MEMORY|DOCTOR", 2, (), "4.0.0", "Returns a report about the memory of the node.",
        tips=_TIPS)  # fmt: skip
 def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
+    if connection.front_end.clients.gateway is not None:
+        return NEEDS_NODE
     used, _, resident, limit = _sizes(connection.front_end.server_info())
     found = []
     if limit and used > _FULL_PART * limit:

@@ -135,8 +135,15 @@ class GatewayServices(ClientServices):
             self._look_at_refusals()
 
     def _look_at_refusals(self) -> None:
-        if not self._counters[Counter.NEEDS_INVITATION] and self.exchanger.nodes_knowing_our_id():
-            logger.warning(LogEvent("gateway starts again", reason="another process has its ID"))
+        """Ask the supervisor for a new start, if no attempt to connect can succeed without one."""
+        if self.exchanger.nodes_knowing_our_id():
+            reason = "another process has its ID"
+        elif self.exchanger.has_found_stranger() and not self._queries.is_connected:
+            reason = "the nodes are not those that it knew"
+        else:
+            return
+        if not self._counters[Counter.NEEDS_INVITATION]:
+            logger.warning(LogEvent("gateway starts again", reason=reason))
             self._counters[Counter.NEEDS_INVITATION] = 1
 
     def publish(self) -> None:

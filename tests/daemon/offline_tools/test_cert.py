@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from rafter_transport.tls import PeerTls, TlsFiles
+from rafter_transport.tls import GUEST, PeerTls, TlsError, TlsFiles
 from rafterd.main import main
 
 
@@ -52,6 +52,8 @@ def test_usage_errors_are_reported_before_anything_is_created(
         ("node-7", "node-{id}", 2),
         ("NODE-12345", "node-{id}", 2),
         ("node-app", "node-{id}", 0),
+        ("Node-Gateway", "node-{id}", 2),
+        ("gateway.nodes", "{id}.nodes", 2),
         ("node-7", "{id}.nodes", 0),
         ("7.nodes", "{id}.nodes", 2),
         ("7xnodes", "{id}.nodes", 0),
@@ -64,3 +66,12 @@ def test_a_client_cannot_have_the_name_of_a_node(
     result = rafterd("client", tmp_path, name, "--name-pattern", pattern)
     assert result.exit_code == code
     assert (tmp_path / f"{name}.crt").exists() is (code == 0)
+
+
+def test_the_certificate_of_gateways_is_not_that_of_a_node(tmp_path: Path) -> None:
+    assert rafterd("authority", tmp_path).exit_code == 0
+    certificate, key = map(Path, rafterd("gateway", tmp_path).output.split()[:2])
+    files = TlsFiles("peer", certificate, key, tmp_path / "ca.crt")
+    assert PeerTls(GUEST, files).name_of(GUEST) == certificate.stem == "node-gateway"
+    with pytest.raises(TlsError, match="not that of node 1"):
+        PeerTls(1, files)

@@ -1,0 +1,93 @@
+"""`rafterd gateway`, as a process in front of real nodes."""
+
+import contextlib
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import redis
+
+from tests.cluster.kit import HOST, PORTS_PER_NODE, STOP_SECONDS, Cluster, Node, running_cluster
+from tests.support import warm
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
+from tests.transport.tls_support import Authority
+
+PATIENT = "request_timeout_seconds = 60"
+
+
+@contextlib.contextmanager
+def running_gateway(cluster: Cluster, directory: Path, settings: str = "") -> Iterator[Node]:
+    """Start a gateway in the empty directory `home`. It may not serve yet."""
+    gateway = Node(99, directory, free_ports(PORTS_PER_NODE), settings)
+    (directory / "home").mkdir()
+    with gateway.log_path.open("ab") as log:
+        gateway.process = warm.start(
+            "rafterd.main", "gateway", "--config", str(gateway.config_path),
+            "--endpoints", cluster.endpoints, "--client-listen", gateway.endpoint,
+            "--http-listen", f"{HOST}:{gateway.http_port}",
+            stdout=log, stderr=log, directory=directory / "home",
+        )  # fmt: skip
+    try:
+        yield gateway
+    finally:
+        gateway.kill()
+
+
+def call(connection: redis.Connection, *words: str) -> object:
+    """Unlike `redis.Redis`, a connection never repeats a command."""
+    connection.send_command(*words)  # type: ignore[no-untyped-call]  # redis-py has no types here
+    return connection.read_response()
+
+
+def test_a_client_notices_neither_the_loss_of_the_leader_nor_sigterm(tmp_path: Path) -> None:
+    with (
+        running_cluster(tmp_path, shards=1, groups=1, extra={"client": PATIENT}) as cluster,
+        running_gateway(cluster, tmp_path, "[gateway]\nlinger_seconds = 600") as gateway,
+        contextlib.ExitStack() as stack,
+    ):
+        gateway.wait_ready()
+        client, worker = (redis.Connection(HOST, gateway.client_port) for _ in range(2))
+        stack.callback(client.disconnect)
+        stack.callback(worker.disconnect)
+        worker.send_command("BLPOP", "jobs", 0)  # type: ignore[no-untyped-call]  # as above
+        client_id, leader = call(client, "CLIENT", "ID"), cluster[cluster.leader_of(1)]
+        client.send_packed_command(client.pack_commands([("INCR", "count")] * 500))  # type: ignore[no-untyped-call]  # as above
+        leader.kill()
+        assert [client.read_response() for _ in range(500)] == [*range(1, 501)]
+        assert call(client, "RPUSH", "jobs", "job") == 1
+        assert worker.read_response() == [b"jobs", b"job"]
+
+        assert gateway.process is not None
+        gateway.process.terminate()
+        wait_for(lambda: "it is stopping" in gateway.http("/readyz")[1])
+        assert call(client, "INCR", "count") == 501
+        assert call(client, "CLIENT", "ID") == client_id
+        stack.close()
+        assert gateway.process.wait(STOP_SECONDS) == 0
+        assert not [*(tmp_path / "home").iterdir()]
+
+
+def test_a_gateway_with_tls_waits_for_its_cluster_and_finds_a_new_one(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+
+    def tls(name: str) -> str:
+        _, certificate, key, ca, _ = authority.files(name)
+        return f'tls_certificate = "{certificate}"\ntls_key = "{key}"\ntls_ca = "{ca}"'
+
+    password = 'requirepass = "secret"'
+    extra = {"peer": tls("node-1"), "client": f"{password}\n{PATIENT}"}
+    cluster = Cluster(tmp_path, 1, shards=1, groups=1, replication=1, extra=extra)
+    settings = f"[peer]\n{tls('node-gateway')}\n[client]\n{password}"
+    with running_gateway(cluster, tmp_path, settings) as gateway:
+        try:
+            wait_for(lambda: "gateway waits" in gateway.log())
+            for starts in (1, 2):
+                cluster[1].start()
+                wait_for(lambda: gateway.log().count("gateway serves") == starts)  # noqa: B023 - called at once
+                with redis.Redis(HOST, gateway.client_port, password="secret") as client:
+                    assert client.incr("count") == 1
+                cluster[1].kill()
+                shutil.rmtree(cluster[1].data_directory)
+        finally:
+            cluster.stop()

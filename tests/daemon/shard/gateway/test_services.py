@@ -1,0 +1,232 @@
+"""What the clients of a gateway and the operator of its cluster see."""
+
+import time
+from pathlib import Path
+
+import pytest
+
+from rafter_kv.client.cluster_status import parse_status, records_of
+from rafter_kv.server.front_end.gateway import NEEDS_NODE
+from rafter_transport.payload import Channel
+from rafterd import __version__
+from rafterd.cluster_settings.writer import SPREAD_SECONDS
+from rafterd.multiraft.leaders.leadership import Lead
+from rafterd.multiraft.routing.time_exchange import Time
+from rafterd.serving.status.guest_list import shared_guests
+from rafterd.shard.gateway.settings import USERS_NEED_NODE
+from rafterd.shard.guest_desk import Configure
+from rafterd.supervisor.metrics import Exposition, NodeCollector
+from tests.daemon.engine_bench import run
+from tests.daemon.shard.gateway.kit import bench_of
+from tests.support.waiting import until
+
+HOUR = 3600
+
+
+def test_a_gateway_serves_every_kind_of_command_without_a_file(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            _, port = await bench.start_gateway()
+            client, other = await bench.connect(port), await bench.connect(port)
+            for line in ("WATCH a", "MULTI", "INCR a", "INCR b"):
+                await client.call(line)
+            assert await client.call("EXEC") == [1, 1]
+            script = "return redis.call('INCR', KEYS[1]) + redis.call('INCR', KEYS[2])"
+            assert await client.call("EVAL", script, "2", "a", "b") == 4
+            client.send("BLPOP", "list", "0")
+            await bench.admin.call("RPUSH list job")
+            assert await client.read() == [b"list", b"job"]
+            await client.call("FT.CREATE index SCHEMA title TEXT")
+            await client.call("HSET page title rafter")
+            assert await client.call("FT.SEARCH index rafter NOCONTENT") == [1, b"page"]
+            await other.call("SUBSCRIBE news")
+            assert await bench.admin.call("PUBLISH news in") == 1
+            assert await other.read() == [b"message", b"news", b"in"]
+            await bench.admin.call("SUBSCRIBE news")
+            assert await client.call("PUBLISH news out") == 2
+            assert await bench.admin.read() == [b"message", b"news", b"out"]
+
+    run(main())
+
+
+def test_a_cache_behind_a_gateway_is_invalidated_by_a_write_at_a_node(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            client = await bench.gateway_client()
+            for line in ("HELLO 3", "CLIENT TRACKING ON", "GET key"):
+                await client.call(line)
+            await bench.admin.call("SET key new")
+            kind, keys = await client.read()
+            assert kind == b"invalidate"
+            assert keys in ([b"key"], None)
+
+    run(main())
+
+
+def test_discovery_names_only_the_gateway(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            _, port = await bench.start_gateway()
+            client = await bench.connect(port)
+            assert await client.call("CONFIG SET announce-mode cluster") == b"OK"
+            slots = await client.call("CLUSTER SLOTS")
+            assert [[node[1] for node in nodes] for _, _, *nodes in slots] == [[port], [port]]
+            assert (await client.call("CLUSTER NODES")).count(b"\n") == 1
+            master = await client.call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")
+            assert master == [b"127.0.0.1", b"%d" % port]
+
+    run(main())
+
+
+@pytest.mark.parametrize("error_seconds", [HOUR, -HOUR])
+def test_the_clock_of_a_gateway_counts_for_nothing(tmp_path: Path, error_seconds: int) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, port = await bench.start_gateway(error_seconds)
+            client = await bench.connect(port)
+            Time(int(1000 * (time.time() + error_seconds))).post(gateway.exchanger, 1, 0)
+            await client.call("SET key value EX 600")
+            assert abs(int((await client.call("TIME"))[0]) - time.time()) < 60
+            assert 540 < await client.call("TTL key") <= 600
+            assert not bench.node.services.host.clock._others
+
+    run(main())
+
+
+def test_info_reports_the_data_of_a_node_and_the_clients_of_the_gateway(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            _, port = await bench.start_gateway()
+            client = await bench.connect(port)
+            await client.call("SET key value")
+            while b"db0:keys=1," not in (text := await client.call("INFO")):
+                pass
+            assert b"tcp_port:%d\r\n" % port in text
+            assert b"connected_clients:1\r\n" in text
+
+    run(main())
+
+
+def test_what_needs_a_node_is_refused_with_advice(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            client = await bench.gateway_client()
+            for line in (
+                "SAVE", "BGSAVE", "BGREWRITEAOF", "LASTSAVE", "SYNC", "MEMORY STATS",
+                "MEMORY DOCTOR", "RAFTER.NODE DRAIN 1", "RAFTER.NODE GATEWAY 1", "RAFTER.REPLACE 1",
+                "RAFTER.RESHARD 4", "RAFTER.LEAD 1 1", "RAFTER.FINALIZE",
+                "RAFTER.IMAGEPART name 1 1 0",
+            ):  # fmt: skip
+                assert await client.call(line) == NEEDS_NODE[1:], line
+            for line in (
+                "ACL SETUSER app on", "ACL DELUSER app", "ACL LOAD", "ACL SAVE",
+                "CONFIG SET requirepass secret", "CONFIG SET timeout 5 requirepass secret",
+            ):  # fmt: skip
+                assert await client.call(line) == USERS_NEED_NODE[1:], line
+            assert await bench.admin.call("CONFIG GET timeout") == [b"timeout", b"0"]
+
+    run(main())
+
+
+def test_a_gateway_takes_the_password_and_settings_in_the_files_of_a_node(tmp_path: Path) -> None:
+    async def main() -> None:
+        files = {"client__requirepass": "secret", "client__key_bytes_max": 8}
+        async with bench_of(tmp_path, client__slowlog_entries_max=7, **files) as bench:
+            client = await bench.gateway_client()
+            assert (await client.call("GET key")).startswith("NOAUTH")
+            assert await client.call("AUTH secret") == b"OK"
+            assert isinstance(await client.call("SET a-longer-key 1"), str)
+            assert await client.call("CONFIG GET slowlog-max-len") == [b"slowlog-max-len", b"7"]
+            own = await bench.gateway_client(client__key_bytes_max="20")
+            await own.call("AUTH secret")
+            assert await own.call("SET a-longer-key 1") == b"OK"
+
+    run(main())
+
+
+def test_users_and_settings_apply_at_all_gateways_once_they_are_acknowledged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("service", "writer"):
+        monkeypatch.setattr(f"rafterd.cluster_settings.{module}.SPREAD_SECONDS", HOUR)
+
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            first, second = await bench.gateway_client(), await bench.gateway_client()
+            assert await first.call("CONFIG SET maxmemory-policy allkeys-lru") == b"OK"
+            for each in (first, second, bench.admin):
+                assert (await each.call("CONFIG GET maxmemory-policy"))[1] == b"allkeys-lru"
+            await bench.admin.call("ACL SETUSER app on >secret ~app:* +get")
+            assert await first.call("AUTH app secret") == b"OK"
+            assert (await first.call("GET other")).startswith("NOPERM")
+            await bench.admin.call("ACL DELUSER app")
+            assert (await second.call("AUTH app secret")).startswith("WRONGPASS")
+            with pytest.raises(EOFError):
+                await first.read()
+
+    run(main())
+
+
+def test_changes_of_users_wait_for_a_silent_gateway_only_once(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, _ = await bench.start_gateway()
+            queries: list[object] = []
+            kind, _ = gateway.host.admin._entries["settings?"]
+            gateway.host.admin._entries["settings?"] = kind, lambda *query: queries.append(query)
+            awaited = bench.node.services._settings._awaited_guests
+            bench.admin.send("ACL", "SETUSER", "first")
+            await until(lambda: awaited and queries)
+            awaited[next(iter(awaited))] -= SPREAD_SECONDS
+            assert await bench.admin.read() == b"OK"
+            since = dict(awaited)
+            assert await bench.admin.call("ACL SETUSER second") == b"OK"
+            assert awaited == since
+            assert not bench.node.services._settings._guests_behind(1 << 40)
+
+    run(main())
+
+
+def test_status_and_metrics_list_a_gateway_while_it_is_connected(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, port = await bench.start_gateway()
+            node = bench.node
+            await until(lambda: shared_guests(node.shared))
+            status = parse_status(await (await bench.connect(port)).call("RAFTER.STATUS"))
+            assert [row["id"] for row in status.nodes] == [1]
+            (row,) = records_of(status.others["gateways"])
+            assert (row["client"], row["version"]) == (b"127.0.0.1:%d" % port, __version__.encode())
+            metrics, _ = Exposition(NodeCollector(node.config, node.shared, list)).render("")
+            assert b"\nrafter_gateways 1.0\n" in metrics
+            assert f'host="127.0.0.1",version="{__version__}"}} 1.0'.encode() in metrics
+            bench.running.remove(gateway)
+            await gateway.close()
+            await until(lambda: not shared_guests(node.shared))
+
+    run(main())
+
+
+def test_a_node_takes_no_order_from_a_gateway(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, port = await bench.start_gateway()
+            node, orders = bench.node.services, []
+            node.host.admin._entries["lead"] = Lead, lambda *order: orders.append(order)
+            Lead(1).post(gateway.exchanger, 1, 0)
+            await (await bench.connect(port)).call("SET key value")
+            assert not orders
+            password = Configure(1, [("requirepass", "secret")]).item()
+            for channel, item in (
+                (Channel.ADMIN, password),
+                (Channel.CLUSTER_MAP, ["finalize", 1]),
+                (Channel.RAFT, []),
+            ):
+                counters = node.exchanger.counters
+                closed, made = counters.bad_frames_total, gateway.exchanger.counters.links_up_total
+                assert gateway.exchanger.post(1, 0, channel, item)
+                gateway.exchanger.flush()
+                await until(lambda made=made: gateway.exchanger.counters.links_up_total > made)  # type: ignore[misc]  # a default
+                assert counters.bad_frames_total == closed + 1
+
+    run(main())
