@@ -47,8 +47,8 @@ class KvRouting(RoutingHost):
 
     def _make_router(
         self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = KvRouter
-    ) -> KvRouter:
-        return cast("KvRouter", super()._make_router(members, router_type))
+    ) -> Router:
+        return super()._make_router(members, router_type)
 
     def _tick_requests(self) -> None:
         self.lanes.tick()

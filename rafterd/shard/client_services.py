@@ -3,7 +3,7 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from rafter_core.slices import Slices
 from rafter_kv.server.front_end.front_end import ClientRegistry
@@ -26,6 +26,8 @@ from rafterd.serving.listeners import ClientListeners
 from rafterd.shard.data_groups import log_script
 from rafterd.shard.draining import ClientDrain
 
+Host = TypeVar("Host", bound=KvRouting)
+
 REAL_ENVIRONMENT = Environment()
 
 QUIET_SECONDS: Final = 2.0
@@ -38,13 +40,13 @@ _SIGNS: Final = (
 )
 
 
-class ClientServices(ABC):
+class ClientServices(ABC, Generic[Host]):
     """What `rafterd.shard.main.ShardMain` runs. Create and use it on the shard's event loop.
 
     A subclass sets the attributes below, in this order.
     """
 
-    host: KvRouting
+    host: Host
     exchanger: Exchanger
     _messages: MessageExchange
     front: ClientFront
@@ -161,7 +163,7 @@ class ClientServices(ABC):
     def _has_work(self) -> bool:
         return bool(self.host.lanes.in_flight) or not self.host.router.is_idle
 
-    def advance_members(self) -> None:  # noqa: B027 - only nodes have replicas
+    def advance_members(self) -> None:
         """Advance the changes of replicas."""
 
     def publish(self) -> None:

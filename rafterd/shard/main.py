@@ -18,7 +18,6 @@ from rafter_storage.errors import StorageError
 from rafterd.boot import EXIT_FAILURE, EXIT_NEWER_DATA, EXIT_OK, ShardBoot
 from rafterd.counters import Counter, ShardState
 from rafterd.logs import set_level
-from rafterd.shard.client_services import ClientServices
 from rafterd.shard.control import (
     ControlError,
     end_from_message,
@@ -78,7 +77,7 @@ class ShardMain:
         self._config = boot.config
         self._counters = boot.shared.counter_words(boot.shard)
         self._loop: asyncio.AbstractEventLoop
-        self._services: ClientServices
+        self._services: ShardServices | GatewayServices
         self._reclaimer: Reclaimer
         self._ended: asyncio.Future[int]
         self._starting: asyncio.Task[None]

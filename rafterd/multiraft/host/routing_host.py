@@ -25,10 +25,9 @@ from rafterd.multiraft.shared import SharedState
 
 
 class RoutingHost:
-    """Created and used on its loop. A subclass sets `scheduler`, and then `router`."""
+    """Created and used on its loop. A subclass sets `scheduler`, then calls `_add_router`."""
 
     scheduler: RoundScheduler
-    router: Router
 
     def __init__(
         self,
@@ -70,6 +69,9 @@ class RoutingHost:
 
     def _new_generator(self) -> random.Random:
         return random.Random(self._environment.random_bits(128))
+
+    def _add_router(self, members: Mapping[int, tuple[int, ...]]) -> None:
+        self.router = self._make_router(members)
 
     def _make_router(
         self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = Router

@@ -28,7 +28,7 @@ class GatewayHost(KvRouting):
     ) -> None:
         super().__init__(boot.config, hello, boot.shared, boot.tls.peer, loop, environment, owner)
         self.scheduler = self.rounds = GatewayRounds(loop, self.exchanger, on_fatal)
-        self.router = self._make_router(members)
+        self._add_router(members)
         self._add_kv_routing()
         self.rounds.rerouter = self.rerouter
         self.rounds.waves = Waves(self.router, self.rounds, loop.time)

@@ -33,10 +33,8 @@ from rafterd.shard.startup import make_hello
 logger = logging.getLogger(f"rafter.{__name__}")
 
 
-class GatewayServices(ClientServices):
+class GatewayServices(ClientServices[GatewayHost]):
     """Implements `rafterd.multiraft.host.interfaces.LinkOwner`. It touches no file."""
-
-    host: GatewayHost
 
     def __init__(
         self,

@@ -56,7 +56,7 @@ class Bench:
     def __init__(self, node: RunningServices, stack: contextlib.AsyncExitStack) -> None:
         self.node = node
         self.admin: Connection
-        self.running: list[ClientServices] = [node.services]
+        self.running: list[ClientServices[Any]] = [node.services]
         self.fatal = node.fatal
         self._stack = stack
 
