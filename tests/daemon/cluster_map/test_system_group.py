@@ -443,6 +443,19 @@ def test_no_upgrade_is_finalized_while_a_node_is_down_older_or_wiped(changes: An
     assert bench.machine.state.feature_level == FEATURE_LEVEL - 1
 
 
+def test_an_older_gateway_holds_the_level_while_it_is_connected() -> None:
+    bench = held_by_node_2(FEATURE_LEVEL - 1)
+    bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)
+    bench.world.guests[40_000] = make_hello(40_000, feature_level=FEATURE_LEVEL - 1)
+    bench.world.guests[40_001] = make_hello(40_001, feature_level=FEATURE_LEVEL)
+    bench.settle()
+    assert str(finalize(bench)).endswith("first upgrade or stop gateway 40000")
+    assert bench.machine.state.feature_level == FEATURE_LEVEL - 1
+    del bench.world.guests[40_000]
+    bench.settle()
+    assert bench.machine.state.feature_level == FEATURE_LEVEL
+
+
 def test_the_level_rises_once_no_node_holds_it() -> None:
     bench = held_by_node_2(FEATURE_LEVEL - 1)
     bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)

@@ -243,3 +243,23 @@ def test_a_large_cluster_fits_a_screen_with_the_verdict_first(
     full = printed(large_cluster(*down), "table", monkeypatch, is_full=True).splitlines()
     assert full[:2] == lines[:2]
     assert len(full) > 4 * 128
+
+
+@pytest.mark.parametrize("resp3", [True, False])
+def test_gateways_are_listed_and_an_older_one_is_named(
+    monkeypatch: pytest.MonkeyPatch, resp3: bool
+) -> None:
+    gateways = [
+        {"id": 40_000 + level, "host": f"app{level}", "client": "a:1", "version": f"v{level}",
+         "feature_level": level}
+        for level in (9, 8)
+    ]  # fmt: skip
+    nodes = [node_row(1) | {"feature_level": 9}]
+    reply = {"nodes": nodes, "feature_level": 8, "gateways": gateways}
+    status = parse_status(received(reply, resp3=resp3))
+    text = " ".join(printed(status, "table", monkeypatch).split())
+    assert "cannot rise to 9" in text
+    assert "Upgrade or stop: gateway 40008 on app8 (v8)." in text
+    assert "Gateways ID HOST CLIENT VERSION 40008 app8 a:1 v8 40009 app9 a:1 v9" in text
+    assert "gateway\t40009\tapp9\ta:1\tv9\n" in printed(status, "plain", monkeypatch)
+    assert json.loads(printed(status, "json", monkeypatch))["gateways"] == gateways[::-1]
