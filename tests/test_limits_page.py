@@ -27,7 +27,7 @@ from rafter_kv.server.front_end.caching import tracked_keys
 from rafter_kv.server.front_end.in_flight import transaction
 from rafter_kv.server.front_end.overload import window
 from rafter_kv.server.script_effects import evaluator, script_run
-from rafter_kv.server.transactions import coordinator, cross_group, watching
+from rafter_kv.server.transactions import coordinator, cross_group, outcomes, watching
 from rafter_kv.tools.archive import archive_table
 from rafter_kv.tools.backup import backup_settings, s3_bucket
 from rafter_transport.express.limits import ExpressLimits
@@ -84,13 +84,14 @@ SOURCE: dict[str, list[float]] = {
     ],
     "Watched keys": [watching.KEYS_MAX, watched_keys.WATCHED_MAX],
     "Cross-group transactions": [lanes.LANES_MAX],
+    "Conflicts of a cross-group": [outcomes.CONFLICTS_MAX],
     "Keys that a cross-group": [cross_group.COPIED_KEYS_MAX],
     "`SORT`": [expansion.EXPANDED_BYTES_MAX, expansion.EXPANDED_BYTES_MAX // session.ITEM_BYTES],
     "`RESTORE`": [payload.INFLATED_BYTES_MAX, expansion.EXPANDED_BYTES_MAX],
     "`LCS`": [lcs._LENGTH_MAX, lcs._CELLS_MAX],
     "Negative count": [long_commands.REPEATED_MAX],
     "Connections per shard": [CLIENT.connections_max],
-    "Time for a command": [CLIENT.request_timeout_seconds],
+    "Wait for a silent leader": [CLIENT.request_timeout_seconds],
     "Unanswered commands": [CLIENT.pipeline_commands_max],
     "Commands that return data": [window.COMMANDS_MAX, window.SCALE_MAX],
     "Unread replies": [CLIENT.output_buffer_bytes_max],

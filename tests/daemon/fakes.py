@@ -41,6 +41,10 @@ class FakeConnection(CommandSource):
         super().__init__(False)
         self.completed: list[ReplySlot] = []
         self._on_completed = on_completed
+        self.has_given_up = False
+
+    def is_abandoned(self) -> bool:
+        return self.has_given_up
 
     def slot(self, count: int = 1) -> ReplySlot:
         """Make the slot for a chunk of commands."""

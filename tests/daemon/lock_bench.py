@@ -3,6 +3,7 @@
 from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
+from rafterd.kv_service.in_doubt import InDoubtTransactions
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.stepped_cluster import STEP_SECONDS, Cluster
 
@@ -55,6 +56,14 @@ class LockBench(Cluster):
         """Prepare a transaction that sets a key to 10. Its home is group 3."""
         slot = self.send_step(f"HOLD {number} 3 0 0", f"SET {key} 10", group=group)
         assert self.results(slot)[0] == "+OK"
+
+    def lock_in_doubt(self, number: int, key: str) -> None:
+        """Lock a key of group 1 until its lease has expired. Nobody asks for the outcome."""
+        self.lock(number, key)
+        self.lanes._leases.clear()
+        for shard in self.shards.values():
+            shard.unfinished = InDoubtTransactions(shard.lanes, {})
+        self.wait(1.1)
 
 
 class ThreeGroupBench(LockBench):

@@ -96,7 +96,7 @@ class Shard(RoundScheduler):
             random.Random(cluster.generator.random()).getrandbits,
             1 << 20,
         )
-        self.slices = Slices(lambda turn: self.call_later(0.0, turn), reraise)
+        self.slices = Slices(lambda turn: self.call_later(0.0, turn), reraise, cluster.now_seconds)
         self.coordinator = Coordinator(
             script_environment(
                 self.lanes, self.slices, cluster.now_seconds, len(cluster.members), self.router

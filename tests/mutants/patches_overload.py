@@ -13,8 +13,8 @@ ACCEPT_QUEUE = "rafterd.serving.connections.accept_queue:AcceptQueue."
 BACKLOG = ROUTING + "backlog:"
 BATCH_PACE = ROUTING + "batch_pace:BatchPace."
 BULK_LOAD = OVERLOAD + "bulk_load:note_pipeline"
+CLIENT_WAIT = OVERLOAD + "client_wait:ClientWait."
 CONTROL = OVERLOAD + "control:OverloadControl."
-DEADLINES = ROUTING + "deadlines:"
 LEADER = "rafterd.kv_service.leader.kv_queue:KvQueue."
 PATIENCE = OVERLOAD + "patience:"
 REPLY_QUEUE = CONNECTION + "reply_queue:ReplyQueue."
@@ -27,8 +27,10 @@ LOAD = "tests/sim/test_overload.py::test_"
 REFUSALS = "tests/sim/test_overload_refusals.py::test_"
 SCRIPTS = "tests/sim/test_script_loads.py::test_"
 SLOW = "tests/sim/test_overload_slow_commands.py::test_"
+WAITING = "tests/sim/test_waiting.py::test_"
 ACCEPTS = "tests/daemon/serving/connections/test_accept_queue.py::test_"
 BYSTANDERS = "tests/daemon/kv_service/router/test_bystanders.py::test_"
+RETRIES = "tests/kv/server/transactions/test_retries.py::test_"
 TIMEOUTS = "tests/kv/server/front_end/overload/test_patience.py::test_"
 
 
@@ -58,9 +60,9 @@ WINDOWS = (
     ),
     rule(
         "window-shrinks-for-refusals",
-        "after refusals, each of many small windows waits for the timeout",
+        "in an outage, each of many small windows waits for the timeout",
         (REPLY_QUEUE + "count_completed", "if seconds > QUEUE_SECONDS and", "if False and"),
-        EVENTS + "refusals_behind_a_long_transaction_shrink_no_window",
+        EVENTS + "errors_in_an_outage_shrink_no_window",
     ),
 )
 
@@ -91,7 +93,7 @@ LOADERS = (
     ),
     rule(
         "large-value-makes-a-loader",
-        "a client with a large value waits beyond its timeout",
+        "a client with a large value waits behind all loaders",
         (
             CONNECTION + "request_reader:RequestReader._parse_chunks",
             "_estimate_count(flow.unparsed)",
@@ -101,31 +103,15 @@ LOADERS = (
     ),
     rule(
         "multiplexing-makes-no-loader",
-        "a connection with many unanswered requests times out in the queue",
+        "a connection with many unanswered requests is refused in the queue",
         (BULK_LOAD, "count >= _LOADING_SLOTS", "False"),
-        SLOW + "a_multiplexing_client_waits_like_a_long_pipeline",
+        SLOW + "a_crowd_of_multiplexing_clients_is_not_refused",
     ),
     rule(
         "loader-for-ever",
-        "after one long pipeline, a connection's single commands wait beyond their timeout",
+        "after one long pipeline, a connection's single commands wait behind all loaders",
         (BULK_LOAD, " and event is not PipelineEvent.ENDED", ""),
-        SLOW + "a_connection_keeps_its_timeout_after_a_long_pipeline",
-    ),
-    rule(
-        "migration-forgets-loader",
-        "a long pipeline times out after its slots have moved",
-        (ROUTING + "rerouter:Rerouter.advance", "= connection.only_waits", "= False"),
-        SLOW + "a_bulk_load_outlasts_the_migration_of_its_own_slot",
-    ),
-    rule(
-        "popped-element-refused",
-        "a backlog refuses to put back an element that was popped for a closed connection",
-        (
-            "rafter_kv.server.dispatch.blocking:BlockedCommand._put_back",
-            "waits_like_load = True",
-            "waits_like_load = False",
-        ),
-        EVENTS + "an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue",
+        SLOW + "a_connection_passes_loaders_after_its_own_long_pipeline",
     ),
 )
 
@@ -166,8 +152,8 @@ BACKLOGS = (
     rule(
         "backlog-refuses-nobody",
         "single commands wait in a backlog beyond their timeout",
-        (DEADLINES + "refuse_due", "if late_count:", "if False:"),
-        LOAD + "a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt[one node]",
+        (BACKLOG + "refuse_stale", "if answer_seconds >=", "if False and answer_seconds >="),
+        WAITING + "a_backlog_refuses_clients_before_their_timeout_is_learned",
     ),
     rule(
         "nobody-passes-loaders",
@@ -175,68 +161,110 @@ BACKLOGS = (
         (BACKLOG + "may_pass_loaders", "pace.filled <= _PASSING_SHARE_MAX", "False"),
         LOAD + "a_bulk_load_only_takes_its_time[one node]",
     ),
-    rule(
-        "batch-leaves-without-time",
-        "a batch that has queued for long times out in flight",
-        (DEADLINES + "grant_time", "min(now_seconds + seconds,", "min(now_seconds,"),
-        LOAD + "a_bulk_load_only_takes_its_time[six routers]",
-    ),
-    rule(
-        "recall-not-awaited",
-        "batches that wait for locks at a saturated leader time out in doubt",
-        (DEADLINES + "awaits_recall", "if route.main is None or", "if True or"),
-        SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",
-    ),
-    rule(
-        "stall-ends-load",
-        "long pipelines fail at a short stall, since the queue has used up their time",
-        (DEADLINES + "carry_over", "if now_seconds < end_seconds:", "if False:"),
-        EVENTS + "a_bulk_load_outlasts_a_stall_that_is_shorter_than_the_timeout",
-    ),
-    rule(
-        "load-waits-for-ever",
-        "long pipelines wait although their leader makes no progress",
-        (DEADLINES + "carry_over", "route.progress_seconds + route", "now_seconds + route"),
-        LOAD + "a_bulk_load_does_not_wait_beyond_the_timeout_for_one_long_script",
-    ),
-    rule(
-        "write-sent-too-late",
-        "behind long work, a write leaves too late to be handed back",
-        (DEADLINES + "count_unsendable", "not _is_behind_long_work(route, now_seconds)", "True"),
-        BYSTANDERS + "behind_long_work_no_write_is_sent_too_late_to_be_given_back",
-    ),
 )
 
-PROGRESS = (
+_BEHIND = WAITING + "behind_a_long_command_only_the_writes_of_clients_that_stay_are_executed"
+LONG_WAITS = (
+    rule(
+        "life-unnoticed",
+        "commands time out while their leader works",
+        (
+            ROUTING + "silence:silent_from_seconds",
+            "route.heard_seconds + route.timeout.seconds",
+            "0.0",
+        ),
+        _BEHIND + "[write-3]",
+    ),
+    rule(
+        "write-not-held",
+        "writes enter the log behind a long command, where they cannot wait",
+        (LEADER + "_begin_entry", "if self.replica.is_busy and", "if False and"),
+        _BEHIND + "[write-3]",
+    ),
+    rule(
+        "held-write-not-recalled",
+        "a leader executes a write after its client has given up",
+        (ROUTING + "abandoned:due_for_recall", "return there[-1]", "return None"),
+        _BEHIND + "[write-3]",
+    ),
+    rule(
+        "write-follows-heavy-command",
+        "writes enter the log before a heavy command begins",
+        (LEADER + "_begin_entry", "if self.heavy and", "if False and"),
+        BYSTANDERS + "no_write_shares_the_entry_of_a_heavy_command_or_follows_it_into_the_log",
+    ),
+    rule(
+        "bystander-waits",
+        "a write in the log gets no reply until its client has sent it again",
+        (ROUTING + "bystanders:answer_bystanders", "if share >= _LONG_SHARE:", "if False:"),
+        WAITING + "a_write_that_is_in_the_log_behind_a_long_command_"
+        "gets_an_error_before_its_client_resends",
+    ),
     rule(
         "progress-gives-writes-no-time",
         "writes in flight time out in doubt while their leader works through those before them",
-        (DEADLINES + "_note_progress", "if not each.is_read:", "if False:"),
-        LOAD + "a_first_batch_that_outlasts_the_timeout_leaves_no_outcome_in_doubt",
+        (ROUTING + "bystanders:note_report", " or report.position != at", ""),
+        SLOW + "a_write_in_the_batch_of_slow_scripts_is_answered_after_the_timeout",
     ),
     rule(
         "loaders-are-bystanders",
         "long pipelines in flight fail while their leader works for others",
-        (DEADLINES + "Owners.add_waiting", "in owners:", "in ():"),
+        (ROUTING + "bystanders:answer_bystanders", "share >= 1.0 or", "True or"),
         SLOW + "a_long_pipeline_waits_for_the_slow_scripts_of_another_client_in_its_batch",
     ),
     rule(
-        "late-load-not-requeued",
-        "long pipelines fail when their leader hands them back",
-        (DEADLINES + "requeue_late", "if not is_moving or", "if True or"),
-        SLOW + "long_pipelines_at_several_nodes_wait_for_each_others_slow_scripts",
+        "paused-close-unnoticed",
+        "a long pipeline is executed after its client has given up",
+        (CLIENT_WAIT + "is_abandoned", " or connection.is_reading_paused", ""),
+        WAITING + "a_pipeline_is_dropped_although_its_paused_socket_reports_no_close",
     ),
     rule(
-        "leader-keeps-late-write",
-        "a leader executes a write after its client has timed out",
-        (LEADER + "report_queue", "elif has_level and is_free", "elif False and is_free"),
-        SLOW + "a_write_behind_the_slow_batch_of_another_node_is_refused_before_its_timeout",
+        "sender-waits-for-ever",
+        "clients that close at once let a queue grow without limit",
+        (CLIENT_WAIT + "note_close", "elif gets_replies and", "elif False and"),
+        WAITING + "commands_of_clients_that_close_at_once_wait_for_the_timeout",
     ),
     rule(
-        "leader-refuses-waiting-write",
-        "a leader refuses a write whose router still waits for it",
-        (LEADER + "report_queue", "if not is_free and", "if False and"),
-        LOAD + "a_bulk_load_waits_even_if_its_first_batches_outlast_the_timeout",
+        "first-step-kept",
+        "transactions whose clients have left take all lanes",
+        (LEADER + "_is_late", "if not request.arrived_ms or", "if True or"),
+        WAITING + "transactions_that_their_clients_have_left_free_their_lanes",
+    ),
+    rule(
+        "lock-waiter-gets-no-keepalive",
+        "commands time out behind the locks of a transaction that is at work",
+        ("rafterd.kv_service.leader.lock_reports:LockReports._report", "if has_life", "if False"),
+        WAITING + "commands_wait_for_the_locks_of_a_long_transaction_in_a_group_that_sleeps",
+    ),
+    rule(
+        "stuck-log-shows-life",
+        "with hung disks, commands wait for a lock without end",
+        (LEADER + "poll_queue", "> _STUCK_MS", "< 0"),
+        WAITING + "with_hung_disks_nobody_waits_for_ever_for_a_lock_that_is_not_committed",
+    ),
+    rule(
+        "read-locks-after-silence",
+        "a read across groups waits for a silent group twice",
+        (TRANSACTIONS + "versioned_reads:VersionedReads._failed", "_seconds / 2", "_seconds * 2"),
+        RETRIES + "a_read_takes_no_locks_after_its_group_was_silent",
+    ),
+    rule(
+        "dropped-decision-is-no-load",
+        "nobody is refused while all decisions are dropped, so nothing commits",
+        (TRANSACTIONS + "contention:ContentionQueue.ended", " or outcome == ABANDONED", ""),
+        RETRIES + "a_dropped_commit_counts_as_load_so_that_impatient_clients_are_refused",
+    ),
+    rule(
+        "backlog-counts-earlier-wait",
+        "a backlog refuses those who have waited for a long command",
+        (BACKLOG + "refuse_stale", "route.backlog_began_seconds +", "0.0 +"),
+        WAITING + "a_backlog_refuses_nobody_for_the_time_behind_a_long_command",
+    ),
+    rule(
+        "popped-element-refused",
+        "a backlog refuses to put back an element that was popped for a closed connection",
+        (BACKLOG + "refuse_stale", "isinstance(each.source, MemoryHolder) and ", ""),
+        EVENTS + "an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue",
     ),
     rule(
         "applying-falls-behind",
@@ -249,6 +277,13 @@ PROGRESS = (
 
 CROSS_GROUP = (
     rule(
+        "waiters-share-one-successor",
+        "one read across groups chains the scripts of its keys into shared commits",
+        (TRANSACTIONS + "contention:ContentionQueue._release", " if are_apart ", " if False "),
+        "tests/sim/test_shared_commits.py::"
+        "test_one_read_across_groups_does_not_chain_the_scripts_of_its_keys_for_ever",
+    ),
+    rule(
         "transaction-in-vain",
         "a cross-group transaction starts although its client will not wait for it",
         (ROUND_PACE + "would_wait_in_vain", "= source.gives_up", "= False and source.gives_up"),
@@ -259,26 +294,6 @@ CROSS_GROUP = (
         "interactive commits stay long although clients are about to time out",
         (ROUND_PACE + "note_commit", "if seconds > target_seconds and", "if False and"),
         LOAD + "a_burst_is_served_at_capacity_and_ends[across groups]",
-    ),
-    rule(
-        "transaction-of-load-expires",
-        "the transactions of a long pipeline time out while others commit",
-        (
-            TRANSACTIONS + "deadlines:Deadlines.renew_after_waiting",
-            "if has_hope and",
-            "if False and",
-        ),
-        SCRIPTS + "a_load_waits_for_a_long_transaction_only_while_that_runs_once",
-    ),
-    rule(
-        "refused-scripts-of-load-fail",
-        "the scripts of a long pipeline fail when they have waited in vain for their group",
-        (
-            TRANSACTIONS + "coordinator:Coordinator._scripts_sent",
-            "transaction.source.only_waits",
-            "False",
-        ),
-        SCRIPTS + "contended_loads_beside_a_distant_node_only_wait",
     ),
     rule(
         "scripts-joined-whatever-they-cost",
@@ -434,7 +449,7 @@ FAILOVERS = (
     rule(
         "abandoned-transaction-decided",
         "a cross-group transaction commits for a client that has given up",
-        (TRANSACTIONS + "commit:Commit.decide", "is_decision = True", "is_decision = False"),
+        (TRANSACTIONS + "commit:Commit.decide", "answer.is_decision = ", ""),
         _ONLY_WAITING + "[MULTI across groups]",
     ),
     rule(
@@ -472,6 +487,6 @@ FAILOVERS = (
 )
 
 MUTANTS = (
-    *WINDOWS, *LOADERS, *BATCHES, *BACKLOGS, *PROGRESS, *CROSS_GROUP, *EARLY_REFUSALS,
+    *WINDOWS, *LOADERS, *BATCHES, *BACKLOGS, *LONG_WAITS, *CROSS_GROUP, *EARLY_REFUSALS,
     *LEARNED_TIMEOUTS, *FAILOVERS,
 )  # fmt: skip

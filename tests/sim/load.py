@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 from collections import Counter
 
+from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data.commands.table import OPERATIONS, READ_OPERATIONS
-from rafterd.shard import data_groups, services
+from rafter_kv.results import LongCommand
+from rafterd.shard import client_services, data_groups
 from rafterd.testing.loops import SimLoop
 from tests.nemesis.clients import Connection, LostError
 from tests.sim.plans import CLIENT_PORT
@@ -43,7 +45,7 @@ def charge_for_scripts(monkeypatch):
         end_turn(loop)
 
     monkeypatch.setattr(data_groups, "log_script", work)
-    monkeypatch.setattr(services, "log_script", work)
+    monkeypatch.setattr(client_services, "log_script", work)
     monkeypatch.setattr(SimLoop, "_end_turn", end_later)
 
 
@@ -55,7 +57,7 @@ def charge_for_commands(monkeypatch, **seconds_by_name):
 
     def slowly(operation, seconds):
         def run(keyspace, command, now_ms):
-            services.log_script(0, seconds)
+            data_groups.log_script(0, seconds)
             return operation(keyspace, command, now_ms)
 
         return run
@@ -65,6 +67,21 @@ def charge_for_commands(monkeypatch, **seconds_by_name):
         for table in OPERATIONS, READ_OPERATIONS:
             if name.encode() in table:
                 monkeypatch.setitem(table, name.encode(), slow)
+
+
+def make_long(monkeypatch, name, seconds):
+    """Let a command take so long in slices, as on a large value. Needs `charge_for_scripts`."""
+    operation = OPERATIONS[name]
+
+    def slices(keyspace, command, now_ms):
+        for _ in range(round(25 * seconds)):
+            data_groups.log_script(0, 1 / 25)
+            yield STEPS_PER_TURN
+        return operation(keyspace, command, now_ms)
+
+    for table in OPERATIONS, READ_OPERATIONS:
+        if name in table:
+            monkeypatch.setitem(table, name, lambda *arguments: LongCommand(slices(*arguments)))
 
 
 class Application:

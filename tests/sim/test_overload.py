@@ -52,18 +52,16 @@ def test_a_bulk_load_waits_even_if_its_first_batches_outlast_the_timeout(layout,
         assert ask(cluster, 1, "GET done") == ["120"]
 
 
-def test_a_bulk_load_does_not_wait_beyond_the_timeout_for_one_long_script():
+def test_a_bulk_load_waits_beyond_the_timeout_for_one_long_script():
     with scripted() as cluster:
         owner, loaders = Application(cluster, "owner"), Application(cluster, "loader")
         owner.send([script(4.8)])
         let_pass(cluster, 0.1)
         for _ in range(3):
             loaders.send([script(0)] * 40)
-        let_pass(cluster, 4.4)
-        assert loaders.outcomes["BUSY"] >= 3
         assert owner.finish() == {"ok": 1}
-        executed = 1 + loaders.finish().get("ok", 0)
-        assert ask(cluster, 1, "GET done") == [str(executed)]
+        assert loaders.finish() == {"ok": 120}
+        assert ask(cluster, 1, "GET done") == ["121"]
 
 
 @pytest.mark.parametrize(
@@ -162,7 +160,7 @@ def test_a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt(layout, work
         crowd = Application(cluster, "crowd")
         crowd.repeat(work, 5, clients=int(8 * CAPACITY))
         outcomes = crowd.finish()
-        assert {*outcomes} == {"ok", "BUSY"}
+        assert {*outcomes} == ({"ok"} if work is ACROSS else {"ok", "BUSY"})
         assert ask(cluster, 1, "GET done") == [str(outcomes["ok"])]
 
 

@@ -80,15 +80,14 @@ def test_an_element_that_was_popped_for_a_closed_connection_returns_behind_any_q
         assert ask(cluster, 1, "LPOP jobs") == ["second"]
 
 
-def test_a_multiplexed_client_does_not_wait_beyond_the_timeout_for_one_long_transaction():
+def test_a_multiplexed_client_waits_beyond_the_timeout_for_one_long_transaction():
     with scripted() as cluster:
         owner = Application(cluster, "owner")
         owner.send([(b"MULTI",), *[script(0.5)] * 14, (b"EXEC",)])
         let_pass(cluster, 0.2)
         others = [send(cluster, node, *["INCR a"] * 12, gap_seconds=0.01) for node in cluster.nodes]
-        assert {reply.split()[0] for each in others for reply in each()} == {"BUSY"}
+        assert sorted(int(reply) for each in others for reply in each()) == [*range(1, 37)]
         assert owner.finish() == {"ok": 16}
-        assert ask(cluster, 1, "EXISTS a") == ["0"]
 
 
 @pytest.mark.parametrize(
@@ -96,19 +95,19 @@ def test_a_multiplexed_client_does_not_wait_beyond_the_timeout_for_one_long_tran
 )
 def test_large_values_make_no_long_pipeline(values):
     with scripted(nodes=1) as cluster:
-        loader, other = Application(cluster, "loader"), Application(cluster, "other")
-        loader.send([script(0.5)] * 14)
-        let_pass(cluster, 0.2)
+        loaders, other = begin_load(cluster, 8), Application(cluster, "other")
         other.send([(b"SET", b"a", value) for value in values])
-        assert other.finish() == {"BUSY": len(values)}
-        loader.finish()
+        assert other.finish() == {"ok": len(values)}
+        assert other.longest_seconds < 0.6  # it has passed the loaders
+        loaders.finish()
 
 
-def test_refusals_behind_a_long_transaction_shrink_no_window():
-    with scripted(nodes=1) as cluster:
-        owner, reader = Application(cluster, "owner"), Application(cluster, "reader")
-        owner.send([(b"MULTI",), *[script(0.5)] * 20, (b"EXEC",)])
-        let_pass(cluster, 0.2)
+def test_errors_in_an_outage_shrink_no_window():
+    with scripted(settings={"client.close_when_cut_off": False}) as cluster:
+        reader = Application(cluster, "reader", node=1)
+        for node in 2, 3:
+            for loop in cluster.nodes[node].loops:
+                loop.pause(60.0)
         reader.send([(b"GET", b"a")] * 60)
-        assert reader.finish() == {"BUSY": 60}
-        owner.finish()
+        assert reader.finish() == {"CLUSTERDOWN": 60}
+        assert reader.longest_seconds < 9

@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from rafter_kv.server.connection.reply_queue import ReplyQueue
-from rafterd.shard import services
+from rafterd.shard import data_groups
 from tests.nemesis.clients import Connection
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, script
 from tests.sim.plans import CLIENT_PORT
@@ -145,7 +145,7 @@ def test_a_burst_that_waits_for_turns_and_not_for_its_leader_is_served_and_ends(
 
     def begin_slowly(replies, connection, commands, request_bytes):
         if commands == [[*INCR]]:
-            services.log_script(0, 0.01)  # takes that much virtual time
+            data_groups.log_script(0, 0.01)  # takes that much virtual time
         return begin_slot(replies, connection, commands, request_bytes)
 
     monkeypatch.setattr(ReplyQueue, "begin_slot", begin_slowly)

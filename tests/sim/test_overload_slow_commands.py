@@ -29,16 +29,15 @@ def test_long_pipelines_at_several_nodes_wait_for_each_others_slow_scripts():
 
 
 @pytest.mark.parametrize("nodes", [(1, 2), (2, 1), (2, 3)], ids=str)
-def test_a_write_behind_the_slow_batch_of_another_node_is_refused_before_its_timeout(nodes):
+def test_a_write_waits_behind_the_slow_batch_of_another_node(nodes):
     with scripted() as cluster:
         loader, other = (Application(cluster, "client", node=node) for node in nodes)
         loader.send([script(0.5, pauses_per_second=100)] * 14)
         let_pass(cluster, 0.2)
         other.send([INCR])
-        assert other.finish() == {"BUSY": 1}
-        assert other.longest_seconds < TIMEOUT_SECONDS
+        assert other.finish() == {"ok": 1}
+        assert other.longest_seconds > TIMEOUT_SECONDS
         assert loader.finish() == {"ok": 14}
-        assert ask(cluster, 1, "EXISTS a") == ["0"]
 
 
 def test_a_pipeline_of_slow_commands_across_groups_gets_no_error_and_causes_none(monkeypatch):
@@ -59,17 +58,27 @@ def test_a_multiplexing_client_waits_like_a_long_pipeline(monkeypatch):
         assert [each() for each in clients] == [["0"] * 20] * 8
 
 
-def test_a_connection_keeps_its_timeout_after_a_long_pipeline():
-    with scripted() as cluster:
-        loader, client = (Application(cluster, "client", node=node) for node in (1, 2))
+def test_a_crowd_of_multiplexing_clients_is_not_refused(monkeypatch):
+    charge_for_commands(monkeypatch, ZUNIONSTORE=0.02)
+    with scripted(nodes=1) as cluster:
+        lines = ["ZUNIONSTORE all 1 part"] * 20
+        clients = [send(cluster, 1, *lines, gap_seconds=0.1) for _ in range(40)]
+        assert [each() for each in clients] == [["0"] * 20] * 40
+
+
+def test_a_connection_passes_loaders_after_its_own_long_pipeline():
+    with scripted(nodes=1) as cluster:
+        loaders, client = Application(cluster, "loader"), Application(cluster, "client")
         client.send([script(0)] * 40)
         let_pass(cluster, 0.5)
-        loader.send([script(0.5)] * 14)
-        let_pass(cluster, 0.2)
-        client.send([INCR])
-        assert client.finish() == {"ok": 40, "BUSY": 1}
-        assert client.opened == 1
-        loader.finish()
+        for _ in range(8):
+            loaders.send([script(0.02)] * 40)
+        let_pass(cluster, 2)
+        client.longest_seconds = 0.0
+        client.send([(b"INCR", b"{done}other")])
+        assert client.finish() == {"ok": 41}
+        assert (client.opened, client.longest_seconds < 0.6) == (1, True)
+        loaders.finish()
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import pytest
 
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.nemesis.clients import Connection, LostError
+from tests.sim.load import Application
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, bring_back, let_pass, scripted
 from tests.sim.simulation import Cluster
@@ -79,3 +80,21 @@ def test_a_lost_group_fails_no_transaction_that_does_not_use_it(seed: int) -> No
 def test_shared_commits_stay_atomic_when_their_shard_or_a_leader_crashes(seed: int) -> None:
     with scripted(groups=len(GROUPS), seed=seed) as cluster:
         write_through_crash(cluster, 1, 1 + seed % 2)
+
+
+@pytest.mark.parametrize(
+    "trigger", [[b"MGET"], [b"EVAL", b"redis.call('MGET', unpack(KEYS))", b"4"]]
+)
+def test_one_read_across_groups_does_not_chain_the_scripts_of_its_keys_for_ever(trigger):
+    keys = [b"b", b"c", b"d", b"a"]
+    assert {_OWNERS[slot_of(key)] for key in keys} == {*GROUPS}
+    with scripted(nodes=1, groups=len(GROUPS)) as cluster:
+        cluster.nodes[1].disk.sync_seconds = (0.06, 0.06)
+        limiter, reader = Application(cluster, "limiter"), Application(cluster, "reader")
+        for at in range(700):
+            limiter.send([(b"EVAL", b"return redis.call('INCR', KEYS[1])", b"1", keys[at % 4])])
+            if at in (40, 60, 80):
+                reader.send([(*trigger, *keys)])
+            let_pass(cluster, 0.005)
+        assert "cross_group" not in ask(cluster, 1, "CLIENT LIST")[0]
+        assert (limiter.finish(), reader.finish()) == ({"ok": 700}, {"ok": 3})

@@ -56,6 +56,7 @@ LABELS: Final = [reason.name.lower() for reason in WaitReason]
 BUSY_REPLIES: Final[dict[str, WaitReason]] = {
     "Other transactions held the keys": WaitReason.KEY_LOCK,
     "A long-running script": WaitReason.KEY_LOCK,
+    "The transaction kept conflicting": WaitReason.KEY_LOCK,
     "Other commands took longer": WaitReason.QUEUE,
     "The search would keep": WaitReason.LONG_COMMAND,
     "The search has kept": WaitReason.LONG_COMMAND,

@@ -152,6 +152,7 @@ class Replica:
         "is_busy",
         "is_condemned",
         "is_dirty",
+        "is_reading",
         "listener",
         "logged_bytes",
         "machine",
@@ -218,6 +219,8 @@ class Replica:
         self._route = (0, 0)
         self.words = words
         self.is_busy = False
+        self.is_reading = False
+        """Whether one of `slow_reads` is in progress."""
         # Reads in flight that go before the next entry.
         self.slow_reads: deque[Work] = deque()
         # Committed entries that wait, and how many of the first list are applied.
@@ -501,7 +504,7 @@ class Replica:
         """Do the work that is too long for one loop iteration, and what has queued behind it."""
         while True:
             if self.slow_reads and not self._is_begun:
-                yield from self.slow_reads.popleft()
+                yield from self._read_slowly()
             elif self.is_condemned and self._unapplied:
                 self._unapplied.clear()
                 self._applied_count = 0
@@ -520,9 +523,15 @@ class Replica:
                 break
         self.is_busy = False
 
+    def _read_slowly(self) -> Work:
+        self.is_reading = True
+        while self.slow_reads:
+            yield from self.slow_reads.popleft()
+        self.is_reading = False
+
     def abandon_work(self) -> None:
         """Release all waiters after `continue_work` has failed."""
-        self.is_busy = False
+        self.is_busy = self.is_reading = False
         while self._settled:
             self._settled.popleft()()
 
@@ -569,8 +578,7 @@ class Replica:
         if proposal is not None:
             if not is_begun:
                 proposal.before_apply()
-                while self.slow_reads:
-                    yield from self.slow_reads.popleft()
+                yield from self._read_slowly()
             # Leadership may have been lost meanwhile, and the proposal with it.
             if self._proposals and self._proposals[0][2] is proposal:
                 self._proposals.pop(0)

@@ -9,7 +9,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.data.legacy import script_reach
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE, decode_unit
+from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE, TRY_AGAIN, decode_unit
 from rafterd.kv_service.leader.lock_admission import (
     KEYS_MAX,
     WAIT_MILLISECONDS_MAX,
@@ -95,7 +95,7 @@ def test_a_step_does_not_wait_for_longer_than_its_router() -> None:
     assert not leader.admit("HOLD 8 2 0 0,SET a 2")
     assert not leader.held.end_waits(250)
     (late,) = leader.held.end_waits(251)
-    assert is_refused(late, TOO_LATE)
+    assert is_refused(late, TRY_AGAIN)
 
 
 def test_a_prepare_that_times_out_leaves_no_locks() -> None:
@@ -104,7 +104,7 @@ def test_a_prepare_that_times_out_leaves_no_locks() -> None:
     assert not leader.admit("HOLD 8 2 0 0,SET a 2")
     (finish,) = leader.admit("FINISH 7 1")
     (late,) = leader.apply(finish, now_ms=WAIT_MILLISECONDS_MAX + 1)
-    assert is_refused(late, TOO_LATE)
+    assert is_refused(late, TRY_AGAIN)
     assert not leader.held.is_idle
     leader.apply(late)
     assert leader.held.is_idle

@@ -30,7 +30,9 @@ def test_a_report_names_the_commands_that_touch_locked_keys() -> None:
     bench = blocked()
     bench.wait(0.2)
     assert bench.taken() == [
+        ("write", ReplyStatus.DONE, []),  # a keepalive, since the lease is valid
         ("write", ReplyStatus.BLOCKED, [[1, 7]]),
+        ("read", ReplyStatus.DONE, []),
         ("read", ReplyStatus.BLOCKED, [[]]),
     ]
 

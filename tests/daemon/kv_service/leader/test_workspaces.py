@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE
+from rafter_kv.data.machine.steps import HELD, TOGETHER, TRY_AGAIN
 from rafter_kv.data.script_requests import CLOSE, FUNCTION_KIND, KILLED, LOST, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service.leader.workspaces import LEASE_MILLISECONDS
@@ -122,7 +122,7 @@ def test_renewals_keep_a_lease_for_longer_than_others_wait() -> None:
     for _ in range(4):
         bench.wait(0.9 * LEASE_SECONDS)
         bench.direct("renew", "RAFTER.RENEW 7 0")
-    assert bench.settle() == {"open": TOO_LATE, "renew": OK}
+    assert bench.settle() == {"open": TRY_AGAIN, "renew": OK}
 
 
 def test_close_cancels_an_open_that_waits() -> None:
@@ -261,12 +261,12 @@ def test_a_killed_script_can_neither_continue_nor_commit() -> None:
     assert bench.read("GET k") == [b"5"]
 
 
-def test_a_long_script_does_not_extend_the_deadlines_of_those_that_wait_for_its_locks() -> None:
+def test_those_that_wait_for_the_locks_of_a_long_script_get_keepalives() -> None:
     bench = incremented()
     bench.send("waiting", "INCR k")
     bench.wait(0.1)
-    report = ("waiting", ReplyStatus.BLOCKED, [[0, 7]])
-    assert bench.taken() == [report]
+    reports = [("waiting", DONE, []), ("waiting", ReplyStatus.BLOCKED, [[0, 7]])]
+    assert bench.taken() == reports
     bench.direct("renew", f"RAFTER.RENEW 7 {SCRIPT_KIND}")
     bench.wait(0.1)
-    assert bench.taken() == [("renew", DONE, [OK]), report]
+    assert bench.taken() == [("renew", DONE, [OK]), *reports]

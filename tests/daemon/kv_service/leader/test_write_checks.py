@@ -8,7 +8,7 @@ from rafter_core.long_bytes import chunks_of
 from rafter_core.sessions.batch import Batch, pack_commands
 from rafter_kv.costs import CHECKS_PER_PAGE
 from rafter_kv.data.machine.batch_rules import refuse_all
-from rafter_kv.data.machine.steps import NOT_STARTED, TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER
 from rafter_kv.data.script_requests import KILL, OPEN, READ_INDEX, RENEW, SCRIPT_KIND
 from rafter_kv.results import OK
 from rafterd.kv_service.leader import write_checks
@@ -71,19 +71,12 @@ def test_a_command_at_the_end_refuses_all() -> None:
     bench.check_follower()
 
 
-def test_the_deadline_of_a_write_runs_while_it_waits() -> None:
+def test_a_write_waits_for_a_check_that_outlasts_the_timeout() -> None:
     bench = checking()
     bench.send("write", "INCR n", origin=OTHER)
     for _ in bench.replica.continue_work():
         bench.now_seconds += 5
-    assert bench.settle() == {"long": b"%d" % COUNT, "write": NOT_STARTED}
-
-
-def test_a_transaction_does_not_start_if_its_check_was_delayed_past_the_deadline() -> None:
-    bench = checking()
-    bench.now_seconds += 5
-    assert bench.settle() == {"long": NOT_STARTED}
-    assert bench.read("GET n") == [None]
+    assert bench.settle() == {"long": b"%d" % COUNT, "write": COUNT + 1}
 
 
 def test_routers_hear_of_requests_while_their_check_waits_for_other_work() -> None:

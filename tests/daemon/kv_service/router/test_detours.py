@@ -33,9 +33,18 @@ def test_connections_that_wait_for_different_locks_do_not_wait_for_each_other() 
     assert first.waiting
 
 
-def test_a_lock_that_outlasts_the_timeout_is_named_as_the_cause_and_nothing_is_executed() -> None:
+def test_commands_wait_beyond_the_timeout_for_a_lock_whose_lease_is_renewed() -> None:
     bench = LockBench()
     bench.lock(7, "k")
+    write = bench.send("INCR k", "SET other 1")
+    bench.wait(3.0)
+    bench.send_step("FINISH 7 1")
+    assert bench.results(write) == [11, "+OK"]
+
+
+def test_a_lock_in_doubt_is_named_as_the_cause_and_nothing_is_executed() -> None:
+    bench = LockBench()
+    bench.lock_in_doubt(7, "k")
     write, read = bench.send("INCR k", "SET other 1"), bench.send("GET k")
     assert bench.results(write) + bench.results(read) == [TOO_LATE] * 3
     bench.send_step("FINISH 7 1")
@@ -96,17 +105,3 @@ def test_a_connection_stays_behind_its_write_that_has_timed_out_on_a_detour() ->
         request = only(bench.taken()).request
         assert request.detour == detour
         bench.reply(request)
-
-
-def test_a_write_that_gets_its_lock_late_may_finish_behind_the_work_of_others() -> None:
-    bench = leading()
-    slot = bench.send("INCR k")
-    request = only(bench.taken()).request
-    report(bench, request)
-    bench.now_seconds += TIMEOUT_SECONDS - 1
-    request = only(hand_back(bench, request)).request
-    for _ in range(15):
-        bench.piece(request, 1, [], is_last=False)
-        bench.tick(0.1)
-    bench.reply(request, results=[1])
-    assert slot.replies == [1]

@@ -5,6 +5,7 @@ import pytest
 
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
+from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.router.rerouter import Rerouter
@@ -108,7 +109,7 @@ def test_the_refused_commands_of_a_connection_go_to_one_group_at_a_time() -> Non
         bench.reply(request)
 
 
-def test_writes_that_waited_for_a_handover_share_a_batch_and_keep_their_deadline() -> None:
+def test_writes_that_waited_for_a_handover_share_a_batch_and_wait_for_their_new_leader() -> None:
     bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
     bench.shared.set_route(2, 3, 1)
     rerouter = Rerouter(bench.router, initial_table(1))
@@ -120,7 +121,7 @@ def test_writes_that_waited_for_a_handover_share_a_batch_and_keep_their_deadline
     )
     rerouter.advance()
     assert len(only(bench.round()).commands) == 3
-    bench.tick(TIMEOUT_SECONDS - 1.1)
+    bench.tick(TIMEOUT_SECONDS - 0.1)
     assert all(slot.waiting for slot in slots)
     bench.tick(0.2)
     assert [slot.replies[0].split()[0] for slot in slots] == ["-TIMEOUT"] * 3
@@ -129,42 +130,15 @@ def test_writes_that_waited_for_a_handover_share_a_batch_and_keep_their_deadline
 def test_a_script_that_waited_for_a_handover_takes_no_locks(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         await shard.move(UPPER, 2)
-        front, kept = shard.services.front, list[float]()
-
-        def keep_deadline(group, source, deadline_seconds):
-            kept.append(deadline_seconds)
-            shard.host.rerouter.keep_deadline(group, source, deadline_seconds)
-
-        front.coordinator.keep_deadline = keep_deadline
-        source = FakeConnection()
+        front, source = shard.services.front, FakeConnection()
         slot = source.slot(1)
         command = [b"EVAL", b"return redis.call('incr',KEYS[1])", b"1", b"a"]
         transaction = Transaction(source, [Step(0, command, slot, 0)])
-        transaction.deadline_seconds = deadline = shard.host.router.new_deadline(0.8)
         front.coordinator.submit(transaction)
         await shard.tick_until(lambda: not slot.waiting)
-        assert (slot.replies, {*kept}, transaction.is_interactive) == ([1], {deadline}, False)
+        assert (slot.replies, transaction.is_interactive) == ([1], False)
 
     on_shard(tmp_path, test)
-
-
-def test_a_write_behind_a_read_keeps_its_deadline_through_a_handover() -> None:
-    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
-    bench.shared.set_route(2, 3, 1)
-    rerouter, connection = Rerouter(bench.router, initial_table(1)), FakeConnection()
-    bench.submit("GET a", connection=connection)
-    slot = bench.submit("SET a 1", connection=connection)
-    ticket = only(bench.round()).request.ticket
-    bench.now_seconds += 1
-    bench.router.receive_reply(
-        Reply(ticket, 1, ReplyStatus.DONE, 0, [MOVED] * 2, True, 2, 5, table.pack())
-    )
-    rerouter.advance()
-    assert len(only(bench.round()).commands) == 2
-    bench.tick(TIMEOUT_SECONDS - 0.9)
-    rerouter.advance()
-    assert not slot.waiting
-    assert slot.replies[0].split()[0] == "-TIMEOUT"
 
 
 def test_a_write_that_times_out_during_a_handover_is_not_sent_to_the_new_owner() -> None:
@@ -180,3 +154,17 @@ def test_a_write_that_times_out_during_a_handover_is_not_sent_to_the_new_owner()
     assert bench.round() == []
     assert bench.router.epoch == 1
     assert [reply.split()[0] for reply in slot.replies] == ["-TIMEOUT"]
+
+
+def test_the_held_commands_of_a_client_that_has_given_up_are_dropped() -> None:
+    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
+    bench.shared.set_route(2, 3, 1)
+    rerouter, connection = Rerouter(bench.router, initial_table(1)), FakeConnection()
+    slot = bench.submit("SET a 1", connection=connection)
+    ticket = only(bench.round()).request.ticket
+    connection.has_given_up = True
+    bench.router.receive_reply(
+        Reply(ticket, 1, ReplyStatus.DONE, 0, [MOVED], True, 2, 5, table.pack())
+    )
+    rerouter.advance()
+    assert (bench.round(), slot.replies) == ([], [ABANDONED])

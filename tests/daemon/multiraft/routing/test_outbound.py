@@ -38,7 +38,7 @@ def test_an_extension_never_shortens_a_deadline() -> None:
     assert batch.deadline_seconds == 9.0
     now[0] = 6.0
     batch.extend_deadline()
-    assert (batch.due_seconds, batch.deadline_seconds) == (9.0, 11.0)
+    assert batch.deadline_seconds == 11.0
 
 
 def test_a_large_request_gets_time_to_be_decoded() -> None:
@@ -46,7 +46,7 @@ def test_a_large_request_gets_time_to_be_decoded() -> None:
     for attempt in (1, 2):
         batch.attempt = attempt
         batch.note_posted([bytes((16 << 20) - 64)], 0.0)
-        assert batch.deadline_seconds == batch.due_seconds == 9.0 + 2
+        assert batch.deadline_seconds == 9.0 + 2
 
 
 def test_a_batch_that_is_taken_apart_keeps_its_writes_and_its_deadline() -> None:

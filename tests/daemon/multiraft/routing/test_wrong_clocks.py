@@ -88,7 +88,7 @@ def execute(lanes: Lanes, texts: list[str], way: str) -> list[Result]:
     if way == "parts":
         division = Division(environment.front_end, transaction)
         finish(division.dividing())
-        StaticCommit(lanes, division.parts, lambda _: division.succeed(), float).begin(4.0)
+        StaticCommit(lanes, division.parts, lambda _: division.succeed(), float).begin()
     else:
         Coordinator(environment).submit(transaction)
     lanes.run()

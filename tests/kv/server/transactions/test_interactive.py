@@ -1,14 +1,14 @@
 """The commands of a transaction keep their order, and take effect once however often it starts."""
 
 import gc
-from itertools import count
 
 import pytest
 
-from rafter_kv.data.machine.steps import ABORTED, DECIDE, HELD, HOLD, TOO_LATE
+from rafter_kv.data.machine.steps import ABORTED, DECIDE, HELD, HOLD
 from rafter_kv.data.script_requests import CALL, CLOSE, LOST, OPEN
 from rafter_kv.data.state.transactions import hold_seconds
 from rafter_kv.results import OK
+from rafter_kv.server.transactions.outcomes import TOO_MANY_CONFLICTS
 from tests.kv.server.transactions.kit import connected, script
 from tests.support.garbage import uncollected
 
@@ -44,9 +44,8 @@ def test_an_aborted_transaction_asks_for_more_time() -> None:
 
 def test_endless_conflicts_lock_whole_groups_and_end_with_an_error() -> None:
     with connected() as client:
-        client.front.coordinator.deadlines.now_seconds = count(1, 0.25).__next__
-        client.lanes.refusals[OPEN] = [HELD] * 100
-        assert client.pipeline(BOTH, "DBSIZE") == [TOO_LATE, 0]
+        client.lanes.refusals[OPEN] = [HELD] * 200
+        assert client.pipeline(BOTH, "DBSIZE") == [TOO_MANY_CONFLICTS, 0]
         assert client.requests(OPEN)[-1][1][2:] == [b"1", b"1"]
 
 
