@@ -139,9 +139,12 @@ class SimGateway:
                 contextlib.closing(await Connection.open((host, CLIENT_PORT))) as connection,
             ):
                 connection.send([(b"RAFTER.NODE", b"GATEWAY", __version__.encode())])
-                client: Any = _Answered(await connection.receive(ANSWER_SECONDS))
-                if isinstance(answer := _ask(client), Invitation) and self._boot is None:
-                    self._boot = self._make_boot(answer)
+                reply = await connection.receive(ANSWER_SECONDS)
+                if isinstance(reply, list) and self._boot is None:
+                    client: Any = _Answered(reply)
+                    invitation = _ask(client)
+                    assert isinstance(invitation, Invitation), invitation
+                    self._boot = self._make_boot(invitation)
                     self._world.after(0.0, self._start_shard, supervisor)
             await asyncio.sleep(RETRY_SECONDS)
 
