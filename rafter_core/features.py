@@ -97,5 +97,6 @@ FEED_UNREAD_LEVEL: Final = 8  # NOEVICT keeps unread entries beyond the default 
 STOP_WORDS_LEVEL: Final = 8  # a field clause of only stop words restricts the result
 JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplies its visits
 STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its founders support that
+LOGGED_READS_LEVEL: Final = 8  # a batch may log the reads that precede writes
 GAPS_LEVEL: Final = 8  # shards report lost Pub/Sub messages, if both nodes support it
 GUESTS_LEVEL: Final = 8  # nodes accept gateways

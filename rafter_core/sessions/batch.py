@@ -2,7 +2,8 @@
 
 A batch holds the commands of many connections in order. Its writes are packed once, by the router,
 and the same bytes (`blob`) go to the leader, the log and the followers. Its reads never enter the
-log: the leader evaluates them between the writes when it applies the entry.
+log: the leader evaluates them between the writes when it applies the entry. A read that a router
+wants logged counts as a write here.
 
 The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
 …]]`. Optional fields follow, which feature levels 2 to 8 have added: see `Payload`.

@@ -15,7 +15,6 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from rafterd.kv_service.router_errors import READ_LOST
 from tests.cluster.kit import HOST
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
@@ -29,15 +28,9 @@ _ADD = "local r = {} for i, k in ipairs(keys) do r[i] = redis.call('INCR', k) en
 class Clients(ExitStack):
     """Opens connections to one node that never retry, and closes them in the end."""
 
-    def __init__(self, port: int, *, has_kills: bool) -> None:
+    def __init__(self, port: int) -> None:
         super().__init__()
         self.port = port
-        self._has_kills = has_kills
-
-    def check(self, replies: list[Any], expected: list[Any]) -> None:
-        """Compare the replies of a pipeline. A killed leader may lose a read before a write."""
-        for reply, wanted in zip(replies, expected, strict=True):
-            assert reply == wanted or (self._has_kills and str(reply) == READ_LOST[1:]), reply
 
     def open(self, database: int = 0) -> Any:
         retry = Retry(NoBackoff(), 0)
@@ -98,7 +91,7 @@ def pipelines(clients: Clients) -> Steps:
         connection.send_packed_command(connection.pack_commands(commands))
         if step:
             expected = [step, b"%d" % step, 7 * step, b"%07d" % (step - 1)] * len(keys)
-            clients.check([_reply_or_error(connection) for _ in commands], expected)
+            assert [_reply_or_error(connection) for _ in commands] == expected
         yield
 
 
@@ -152,7 +145,7 @@ def many_keys(clients: Clients) -> Steps:
         pipeline = client.pipeline(transaction=False).set(keys[0], "overwritten")
         pipeline.mset(dict.fromkeys(keys, value)).mget(keys).delete(*keys[2:]).dbsize()
         expected = [True, True, [value] * len(keys), len(keys) - 2, 2]
-        clients.check(pipeline.execute(raise_on_error=False), expected)
+        assert pipeline.execute(raise_on_error=False) == expected
         if step % 8 == 0:
             assert pipeline.flushdb().exists(*keys).execute() == [True, 0]
         yield

@@ -249,9 +249,7 @@ MUTANTS = (
                 "pass",
             ),
         ),
-        Script(
-            (AGAIN + "test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_in_flight",)
-        ),
+        Script((AGAIN + "test_a_read_is_not_repeated_behind_a_write_that_was_answered",)),
     ),
     Mutant(
         "taken-back-attempt-counts",

@@ -96,9 +96,7 @@ def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
         # A client of a killed node could not know its last outcome; the nemesis has those.
         nodes = [cluster[3]] if has_kills else [*cluster]
         victims = [node for node in cluster if node not in nodes]
-        clients = [
-            stack.enter_context(Clients(node.client_port, has_kills=has_kills)) for node in nodes
-        ]
+        clients = [stack.enter_context(Clients(node.client_port)) for node in nodes]
         still = [clients[0].open(database) for database in STILL_DATABASES]
         for client in still:
             fill_still(client)

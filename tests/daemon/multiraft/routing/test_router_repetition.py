@@ -6,6 +6,7 @@ import gc
 
 import pytest
 
+from rafter_core.features import LOGGED_READS_LEVEL
 from rafter_kv.results import PAGE, SET
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.kv_service.router_errors import (
@@ -18,6 +19,7 @@ from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
 from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
+    GROUP,
     TIMEOUT_SECONDS,
     RouterBench,
     is_open,
@@ -231,7 +233,7 @@ def test_a_gap_with_nothing_before_it_starts_a_new_session() -> None:
     assert again.request.batch.session != second.request.batch.session
 
 
-# ---- reads that cannot be repeated -------------------------------------------------------------
+# ---- reads that cannot be repeated; the bench begins below the level at which they are logged ---
 
 
 def test_a_repeated_read_before_a_write_of_its_connection_is_answered_with_an_error() -> None:
@@ -282,7 +284,7 @@ def test_reads_are_served_when_the_writes_behind_them_were_turned_away_too() -> 
     assert read.replies == [b"0"]
 
 
-def test_a_read_whose_answer_was_lost_is_not_repeated_behind_a_write_that_was_answered() -> None:
+def test_a_read_is_not_repeated_behind_a_write_that_was_answered() -> None:
     bench = leading()
     read = bench.send("GET k")
     bench.send("SET k 1")
@@ -292,16 +294,39 @@ def test_a_read_whose_answer_was_lost_is_not_repeated_behind_a_write_that_was_an
     assert bench.shared.get(0, Counter.TIMEOUTS_TOTAL) == 1
 
 
-def test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_in_flight() -> None:
-    # The simulation's seed 2073: the answer to the first attempt was lost, that behind it was not.
+def test_a_read_is_repeated_too_if_the_answer_to_the_read_before_it_was_lost() -> None:
     bench = leading()
-    read = bench.send("GET k")
-    bench.send("GET k")
+    first, second = bench.send("GET k"), bench.send("GET k")
     later = bench.taken()[1]
-    again = bench.tick(TIMEOUT_SECONDS / 3)[0]
+    again = bench.tick(TIMEOUT_SECONDS / 3)
     bench.reply(later.request, results=[b"1"])
-    bench.reply(again.request, results=[b"2"])
-    assert read.replies == [READ_LOST]
+    for sent in again:
+        bench.reply(sent.request, results=[b"2"])
+    assert first.replies == second.replies == [b"2"]
+
+
+def test_a_write_waits_for_the_read_of_its_connection_in_an_earlier_batch() -> None:
+    bench = leading()
+    bench.shared.set_feature_level(LOGGED_READS_LEVEL)
+    read, write = bench.send("GET k"), bench.send("SET k 1")
+    only(bench.taken())
+    bench.router.link_changed(2, 0, False)
+    bench.reply(only(bench.taken()).request, results=[b"0"])
+    bench.reply(only(bench.round()).request)
+    assert read.replies + write.replies == [b"0", "+OK"]
+
+
+def test_other_connections_pass_a_write_that_waits_for_a_read_in_its_batch() -> None:
+    bench = leading()
+    bench.shared.set_feature_level(LOGGED_READS_LEVEL)
+    for connection in (FakeConnection(), FakeConnection()):
+        slot = connection.slot(2)
+        bench.router.submit(GROUP, [b"SRANDMEMBER", b"k"], False, slot, 0)
+        bench.router.submit(GROUP, [b"DEL", b"k"], True, slot, 1)
+    reads = only(bench.round())
+    assert [command[0] for command in reads.commands] == [b"SRANDMEMBER"] * 2
+    bench.reply(reads.request)
+    assert [command[0] for command in only(bench.round()).commands] == [b"DEL"] * 2
 
 
 # ---- replies in pieces -------------------------------------------------------------------------
