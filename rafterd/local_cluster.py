@@ -1,4 +1,4 @@
-"""`python -m rafterd.local_cluster`: three nodes on loopback in the foreground, for experiments.
+"""`python -m rafterd.local_cluster`: three nodes and a gateway on loopback, for experiments.
 
 Each node is a `rafterd` command with its own configuration file and data directory. Each line of
 its output is printed after the number of the node. Type `kill 2` and `start 2` to see a failover.
@@ -32,7 +32,7 @@ LINE_BYTES_MAX = 1 << 16
 class LocalNode:
     """One node: its configuration, and its process while it runs."""
 
-    def __init__(self, number: int, config_path: Path) -> None:
+    def __init__(self, number: int | str, config_path: Path) -> None:
         self.number = number
         self.config_path = config_path
         self.process: subprocess.Popen[bytes] | None = None
@@ -79,11 +79,19 @@ class LocalNode:
         return [line.decode(errors="replace") for line in complete]
 
 
+class LocalGateway(LocalNode):
+    """The gateway. It has a name in place of a number."""
+
+    def command(self) -> list[str]:
+        """Return the command line of the gateway."""
+        return [sys.executable, "-m", "rafterd", "gateway", "--config", str(self.config_path)]
+
+
 class LocalCluster:
     """Runs the nodes, prints their output, and handles the keyboard and signals."""
 
     def __init__(self, nodes: list[LocalNode]) -> None:
-        self._nodes = {node.number: node for node in nodes}
+        self._nodes = {str(node.number): node for node in nodes}
         self._selector = selectors.DefaultSelector()
         self._is_stopping = False
         self._has_failed = False
@@ -163,8 +171,8 @@ class LocalCluster:
                 return
             case ["quit" | "exit"]:
                 self._stop(signal.SIGTERM)
-            case ["kill" | "stop" | "start" as verb, number] if number in map(str, self._nodes):
-                node = self._nodes[int(number)]
+            case ["kill" | "stop" | "start" as verb, number] if number in self._nodes:
+                node = self._nodes[number]
                 if verb == "start" and not node.is_running:
                     self._start(node)
                 elif verb == "kill":
@@ -174,7 +182,7 @@ class LocalCluster:
                 else:
                     click.echo(f"node {number} is already running")
             case _:
-                click.echo("kill N, stop N, start N (N is 1, 2 or 3), or quit")
+                click.echo("kill N, stop N, start N (N is 1, 2, 3 or gateway), or quit")
 
 
 def write_config(directory: Path, number: int, shards: int, base_port: int) -> Path:
@@ -205,16 +213,38 @@ initial = [{initial}]
     return path
 
 
+def client_ports(base_port: int) -> list[int]:
+    """Return the client ports of the nodes, and last that of the gateway."""
+    return [base_port + at * PORT_STEP for at in range(len(NODES) + 1)]
+
+
+def write_gateway_config(directory: Path, base_port: int) -> Path:
+    """Write the configuration of the gateway and return its path."""
+    *ports, own_port = client_ports(base_port)
+    text = f"""\
+# Written by rafterd.local_cluster at each start.
+[gateway]
+endpoints = {json.dumps([f"127.0.0.1:{port}" for port in ports])}
+linger_seconds = 0
+[client]
+listen = "127.0.0.1:{own_port}"
+"""
+    path = directory / "gateway.toml"
+    path.write_text(text, encoding="utf-8")
+    return path
+
+
 def instructions(base_port: int) -> str:
     """Return the text that is printed before the nodes start."""
-    ports = [base_port + (node - 1) * PORT_STEP for node in NODES]
+    *ports, gateway_port = client_ports(base_port)
     client = f"{rafter_cli()} --endpoints {','.join(f'127.0.0.1:{port}' for port in ports)}"
     commands = [f"{client} status", f"{client} put greeting hello"]
     if (name := redis_cli()) is not None:
-        commands.append(f"{name} -p {ports[1]} get greeting")
+        commands.append(f"{name} -p {gateway_port} get greeting")
     lines = "\n".join(f"  {command}" for command in commands)
     return f"""\
 Three nodes on loopback, clients on {", ".join(map(str, ports))}.
+A gateway on {gateway_port}, whose clients do not notice a failover.
 Status page: http://127.0.0.1:{base_port + 2_000}/
 
 In another terminal:
@@ -235,11 +265,12 @@ Here: kill 1 (as kill -9), start 1, stop 1, quit. Ctrl-C stops all; the data sta
 @click.option("--shards", type=click.IntRange(1, 16), default=1, show_default=True)
 @click.option("--base-port", type=click.IntRange(1024, 50_000), default=7379, show_default=True)
 def main(directory: Path, shards: int, base_port: int) -> None:
-    """Run three nodes on loopback in the foreground."""
+    """Run three nodes and a gateway on loopback in the foreground."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     nodes = [
         LocalNode(number, write_config(directory, number, shards, base_port)) for number in NODES
     ]
+    nodes.append(LocalGateway("gateway", write_gateway_config(directory, base_port)))
     click.echo(instructions(base_port))
     keyboard = sys.stdin.fileno() if sys.stdin.isatty() else None
     sys.exit(LocalCluster(nodes).run(keyboard))

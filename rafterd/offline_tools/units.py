@@ -11,8 +11,8 @@ from typing import Final
 import click
 
 UNITS: Final = (
-    "rafterd.service", "rafter-backup.service", "rafter-backup.timer", "rafter-archive.service",
-    "rafter-drill.service", "rafter-drill.timer",
+    "rafterd.service", "rafter-gateway.service", "rafter-backup.service", "rafter-backup.timer",
+    "rafter-archive.service", "rafter-drill.service", "rafter-drill.timer",
 )  # fmt: skip
 
 
@@ -21,8 +21,8 @@ UNITS: Final = (
 def unit(name: str) -> None:
     """Print a systemd unit, with the paths of this installation.
 
-    NAME is rafterd.service (the default), rafter-backup.service, rafter-backup.timer,
-    rafter-archive.service, rafter-drill.service or rafter-drill.timer.
+    NAME is rafterd.service (the default), rafter-gateway.service, rafter-backup.service,
+    rafter-backup.timer, rafter-archive.service, rafter-drill.service or rafter-drill.timer.
     """
     scripts = Path(sysconfig.get_path("scripts"))
     text = re.sub(

@@ -10,7 +10,9 @@ from typing import Any
 
 import pytest
 import yaml
+from cryptography import x509
 
+from rafter_transport.tls import GUEST, NAME_PATTERN, certificate_name
 from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
 from tests.containers.release import DEPLOY, REQUIRED, render, unpack_secret
@@ -20,6 +22,7 @@ from tests.support.tools import need_tool
 pytestmark = pytest.mark.slow
 
 SECRET, PODS = "Secret/rafter-peer-tls", "StatefulSet/rafter"
+GATEWAY_SECRET = "Secret/rafter-gateway-tls"
 INSECURE = "config.peer.insecure=true"
 KINDS = {
     "/api/v1": ("Secret", "ConfigMap", "Service", "Pod"),
@@ -99,10 +102,33 @@ def test_by_default_pods_have_a_certificate_for_any_node_id(tmp_path: Path, node
     assert NodeTls(config).peer is not None  # it has shaken hands with itself as that node
 
 
+def test_the_sidecar_reaches_the_pods_with_a_certificate_that_is_no_nodes(tmp_path: Path) -> None:
+    objects = render(*REQUIRED)
+    pod = yaml.safe_load((DEPLOY / "gateway-sidecar.yaml").read_text())["spec"]["template"]
+    (volume,), (sidecar,) = pod["spec"]["volumes"], pod["spec"]["initContainers"]
+    secret = objects[f"Secret/{volume['secret']['secretName']}"]
+    assert secret["data"]["ca.crt"] == objects[SECRET]["data"]["ca.crt"]
+    unpack_secret(secret, tmp_path / "tls")
+    files = {each["name"]: each["value"] for each in sidecar["env"] if "TLS" in each["name"]}
+    certificate = tmp_path / files["RAFTERD_PEER__TLS_CERTIFICATE"][1:]
+    names = x509.load_pem_x509_certificate(certificate.read_bytes()).extensions
+    assert [*names.get_extension_for_class(x509.SubjectAlternativeName).value] == [
+        x509.DNSName(certificate_name(NAME_PATTERN, GUEST))
+    ]
+    (rule,) = (
+        each
+        for each in objects["NetworkPolicy/rafter"]["spec"]["ingress"]
+        for source in each.get("from", ())
+        if source["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    )
+    assert rule["ports"][0]["port"] == 17379
+
+
 def test_an_upgrade_that_scales_keeps_the_certificate_and_the_pods(tmp_path: Path) -> None:
     installed = render(*REQUIRED)
     upgraded = upgrade(installed, tmp_path, "replicas=5")
-    assert upgraded[SECRET] == installed[SECRET]
+    for name in SECRET, GATEWAY_SECRET:
+        assert upgraded[name] == installed[name]
     assert upgraded[PODS]["spec"]["template"] == installed[PODS]["spec"]["template"]
 
 

@@ -147,7 +147,7 @@ def test_an_unknown_command_says_what_can_be_typed(run: Run) -> None:
         "type('help')\ntype('kill 9')\ntype('start 1')\ntype('stop 1')\nwait_for_sigterm()"
     )
     assert status == 1, "the last node ended without a quit"
-    assert lines.count("kill N, stop N, start N (N is 1, 2 or 3), or quit") == 2
+    assert lines.count("kill N, stop N, start N (N is 1, 2, 3 or gateway), or quit") == 2
     assert "node 1 is already running" in lines
 
 

@@ -48,11 +48,11 @@ def test_the_unit_verifies_without_warnings(tmp_path: Path) -> None:
 
 
 @needs_systemd_analyze
-def test_the_backup_units_verify_without_warnings(tmp_path: Path) -> None:
+def test_the_other_units_verify_without_warnings(tmp_path: Path) -> None:
     for name in (path.name for path in UNIT.parent.glob("rafter-*")):
         text = (UNIT.parent / name).read_text(encoding="utf-8")
         copy = tmp_path / name
-        copy.write_text(text.replace("/opt/rafter/bin/rafter-cli", sys.executable))
+        copy.write_text(re.sub(r"/opt/rafter/bin/\S+", sys.executable, text))
     result = analyze("verify", *map(str, sorted(tmp_path.iterdir())))
     assert (result.returncode, result.stdout + result.stderr) == (0, "")
 
@@ -82,8 +82,9 @@ def test_a_unit_does_not_start_without_its_disk(
 
 
 @needs_systemd_analyze
-def test_the_unit_is_hardened() -> None:
-    result = analyze("security", "--offline=true", "--threshold=20", str(UNIT))
+@pytest.mark.parametrize("unit", [UNIT, UNIT.with_name("rafter-gateway.service")])
+def test_the_unit_is_hardened(unit: Path) -> None:
+    result = analyze("security", "--offline=true", "--threshold=20", str(unit))
     exposure = re.search(r"Overall exposure level for \S+: ([0-9.]+)", result.stdout)
     assert exposure is not None, result.stdout + result.stderr
     assert float(exposure[1]) <= 2.0
@@ -148,7 +149,7 @@ def test_the_printed_units_verify_with_the_guides_settings_for_tls(tmp_path: Pat
     for name in UNITS:
         assert f"deploy/{name}" in packaged["build"]["targets"]["wheel"]["shared-data"]
         text = CliRunner().invoke(main, ["unit", name]).stdout
-        if name.startswith("rafter-") and name.endswith(".service"):
+        if "/rafter-cli " in text:
             assert all(f"#{line}\n" in text for line in drop_in.splitlines()[1:3])
             text += drop_in
         # The tests may run without an installation.

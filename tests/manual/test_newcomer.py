@@ -12,9 +12,9 @@ import sys
 
 import pytest
 
-from rafterd.local_cluster import PORT_STEP
+from rafterd.local_cluster import client_ports
 from tests.cluster.manual import ROOT, blocks, network, run_shell
-from tests.support.ports import free_ports
+from tests.support.ports import reserve_ranges
 from tests.support.waiting import wait_for
 
 ENVIRONMENT = os.environ | {"RAFTERD_STORAGE__SEGMENT_BYTES": str(8 << 20)}
@@ -47,7 +47,7 @@ def answers(address):
 @pytest.mark.slow
 def test_the_value_of_the_readme_survives_a_killed_node(tmp_path):
     (session,) = code("README.md", "console")
-    base = free_ports(2 * PORT_STEP + 2)
+    base = reserve_ranges(0, 2000, 10_000)  # for clients, HTTP and peers
     keyboard, terminal = os.openpty()
     log = tmp_path / "log"
     arguments = "-m", "rafterd.local_cluster", f"--base-port={base}"
@@ -57,8 +57,8 @@ def test_the_value_of_the_readme_survives_a_killed_node(tmp_path):
         running(tmp_path, *arguments, stdin=terminal, stdout=output),
     ):
         os.close(terminal)
-        for port in (base, base + PORT_STEP, base + 2 * PORT_STEP):
-            wait_for(lambda port=port: answers(f"127.0.0.1:{port}"), "a node serves", 60)
+        for port in client_ports(base):
+            wait_for(lambda port=port: answers(f"127.0.0.1:{port}"), "all serve", 60)
         steps = re.findall(r"^\$ (.*)\n([^$]*)", session, re.MULTILINE)
         for command, expected in steps:
             if typed := re.search("`(kill 2)`", command):

@@ -5,6 +5,7 @@ tests has a range of ports that no other one uses, reserved until it ends; and i
 comes up again only after all others.
 """
 
+import contextlib
 import functools
 import socket
 
@@ -52,14 +53,20 @@ def _is_free(port: int) -> bool:
 
 @functools.cache
 def _own_range() -> PortRange:
-    """Reserve a range: by a name of a socket, which the kernel frees when this process ends."""
-    for number in range(RANGES):
-        name = socket.socket(socket.AF_UNIX)
-        try:
-            name.bind(f"\0rafter tests: ports {number}")
-        except OSError:
-            name.close()
-        else:
-            name.detach()  # stays open to the end
-            return PortRange(FIRST + number * COUNT, COUNT)
-    raise AssertionError(f"{RANGES} processes of tests run at the same time")
+    return PortRange(reserve_ranges(0), COUNT)
+
+
+def reserve_ranges(*distances: int) -> int:
+    """Reserve the ranges at these distances, in ports, from a port that is returned.
+
+    A range is reserved by the name of a socket, which the kernel frees when this process ends.
+    """
+    for number in range(RANGES - max(distances) // COUNT):
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            names = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in distances]
+            for name, distance in zip(names, distances, strict=True):
+                name.bind(f"\0rafter tests: ports {number + distance // COUNT}")
+            for name in names:
+                name.detach()  # stays open to the end
+            return FIRST + number * COUNT
+    raise AssertionError("too many processes of tests run at the same time")

@@ -12,6 +12,12 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "rafter.selector" . | nindent 14 }}
+    - from:
+        - podSelector:
+            matchLabels:
+              rafter/gateway-of: {{ include "rafter.name" . }}
+      ports:
+        - {port: 17379, endPort: 17442}
     - ports:
         # The client port, and one for each of up to 64 shards.
         - {port: 7379, endPort: 7443}
