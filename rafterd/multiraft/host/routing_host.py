@@ -95,6 +95,8 @@ class RoutingHost:
 
     def _tick_requests(self) -> None:
         self.router.tick()
+        if not self.router.is_idle:
+            self.scheduler.schedule()  # what the router has repeated leaves with the next round
 
     def housekeep(self) -> None:
         """Do the work that is due once a second."""
