@@ -8,7 +8,7 @@ vanished, but neither a middlebox that acknowledges data and drops it, nor a pro
 import asyncio
 from typing import Protocol
 
-from rafter_transport.limits import GUEST_IDLE_SECONDS
+from rafter_transport.limits import GUEST_IDLE_SECONDS, GUEST_OTHER_IDLE_SECONDS
 
 KEEPALIVE = b"\x90"
 """A payload without channels. A version that does not know keepalives finds no items in it."""
@@ -52,13 +52,16 @@ class Liveness:
         idle_seconds: float,
         loop: asyncio.AbstractEventLoop,
         *,
-        is_guest: bool = False,
+        guest_at: int | None = None,
     ) -> None:
+        """For the link of a guest, `guest_at` is the shard that it has dialled."""
         self._link = link
-        self._idle_seconds = GUEST_IDLE_SECONDS if is_guest else idle_seconds
-        self._interval_seconds = self._idle_seconds / KEEPALIVES_MIN
-        if not is_guest:
-            self._interval_seconds = min(KEEPALIVE_SECONDS, self._interval_seconds)
+        if guest_at is None:
+            self._idle_seconds = idle_seconds
+            self._interval_seconds = min(KEEPALIVE_SECONDS, idle_seconds / KEEPALIVES_MIN)
+        else:
+            self._idle_seconds = GUEST_OTHER_IDLE_SECONDS if guest_at else GUEST_IDLE_SECONDS
+            self._interval_seconds = self._idle_seconds / KEEPALIVES_MIN
         self._loop = loop
         self._due_seconds = loop.time() + self._interval_seconds
         self._timer = loop.call_at(self._due_seconds, self._check)

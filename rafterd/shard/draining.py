@@ -47,6 +47,10 @@ class ClientDrain:
         """Transfer the groups that this shard leads, if it can have any."""
 
     def is_drained(self) -> bool:
+        """Whether the shard is idle, and the delivery of its messages is confirmed."""
+        return self._is_idle() and self._front.messages.may_stop([*self._host.services])
+
+    def _is_idle(self) -> bool:
         """Whether no client of this node waits for a reply.
 
         Clients of the node's other shards count too: their commands may need a group of this shard.
@@ -77,7 +81,7 @@ class ShardDrain(ClientDrain):
         self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
     ) -> None:
         super().__init__(boot, host, front, listeners)
-        self._leadership, self._services = host.leadership, host.services
+        self._leadership = host.leadership
 
     def begin(self) -> None:
         """Also stop taking leaderships."""
@@ -88,10 +92,9 @@ class ShardDrain(ClientDrain):
         """Transfer each group that this node leads to its best follower."""
         self._leadership.hand_over()
 
-    def is_drained(self) -> bool:
-        """Also whether no leadership can be transferred, and the successors need no answers."""
-        is_idle = super().is_drained() and not self._leadership.has_successors()
-        return is_idle and self._front.messages.may_stop([*self._services])
+    def _is_idle(self) -> bool:
+        """Also whether no leadership can be transferred."""
+        return super()._is_idle() and not self._leadership.has_successors()
 
 
 class Lingering:

@@ -248,7 +248,9 @@ def _run_child(
         close_in_child()
         _set_process_name(f"rafterd-shard{boot.shard}")
         log = boot.config.log
-        logs.configure(log.level, log.format, {"node": boot.config.node.id, "shard": boot.shard})
+        own = boot.config.node.id
+        writer = {"gateway": own} if boot.config.is_guest else {"node": own, "shard": boot.shard}
+        logs.configure(log.level, log.format, writer)
         status = run_shard(boot)
     except BaseException:
         logger.exception(LogEvent("shard failed"))

@@ -245,3 +245,16 @@ def test_whatever_else_comes_on_a_dialled_link_closes_it(loop_kind: str, payload
             await peer.until_down(2)
 
     run(loop_kind, main())
+
+
+@pytest.mark.parametrize(("shard", "idle_seconds"), [(0, 10), (3, 60)])
+def test_the_link_of_a_guest_has_few_keepalives_whatever_the_settings(
+    shard: int, idle_seconds: int
+) -> None:
+    clock = Clock()
+    link = FakeLink(clock)
+    Liveness(link, 3.0, clock.loop, guest_at=shard)
+    clock.go_to(link.heard_seconds + idle_seconds - 0.1)
+    assert (len(link.pulses), link.error) == (2, None)
+    clock.go_to(link.heard_seconds + idle_seconds)
+    assert isinstance(link.error, IdleError)

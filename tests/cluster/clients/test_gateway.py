@@ -47,7 +47,9 @@ def test_a_client_notices_neither_the_loss_of_the_leader_nor_sigterm(tmp_path: P
         contextlib.ExitStack() as stack,
     ):
         gateway.wait_ready()
-        client, worker = (redis.Connection(HOST, gateway.client_port) for _ in range(2))
+        client, worker = (
+            redis.Connection(HOST, gateway.client_port, socket_timeout=60) for _ in range(2)
+        )
         stack.callback(client.disconnect)
         stack.callback(worker.disconnect)
         worker.send_command("BLPOP", "jobs", 0)  # type: ignore[no-untyped-call]  # as above
@@ -85,7 +87,9 @@ def test_a_gateway_with_tls_waits_for_its_cluster_and_finds_a_new_one(tmp_path: 
             for starts in (1, 2):
                 cluster[1].start()
                 wait_for(lambda: gateway.log().count("gateway serves") == starts)  # noqa: B023 - called at once
-                with redis.Redis(HOST, gateway.client_port, password="secret") as client:
+                with redis.Redis(
+                    HOST, gateway.client_port, password="secret", socket_timeout=60
+                ) as client:
                     assert client.incr("count") == 1
                 cluster[1].kill()
                 shutil.rmtree(cluster[1].data_directory)

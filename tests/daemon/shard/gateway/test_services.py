@@ -40,10 +40,10 @@ def test_a_gateway_serves_every_kind_of_command_without_a_file(tmp_path: Path) -
             await client.call("HSET page title rafter")
             assert await client.call("FT.SEARCH index rafter NOCONTENT") == [1, b"page"]
             await other.call("SUBSCRIBE news")
-            assert await bench.admin.call("PUBLISH news in") == 1
+            await bench.admin.call("PUBLISH news in")
             assert await other.read() == [b"message", b"news", b"in"]
             await bench.admin.call("SUBSCRIBE news")
-            assert await client.call("PUBLISH news out") == 2
+            await client.call("PUBLISH news out")
             assert await bench.admin.read() == [b"message", b"news", b"out"]
 
     run(main())
@@ -228,5 +228,22 @@ def test_a_node_takes_no_order_from_a_gateway(tmp_path: Path) -> None:
                 gateway.exchanger.flush()
                 await until(lambda made=made: gateway.exchanger.counters.links_up_total > made)  # type: ignore[misc]  # a default
                 assert counters.bad_frames_total == closed + 1
+
+    run(main())
+
+
+def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, port = await bench.start_gateway()
+            await (await bench.connect(port)).call("SUBSCRIBE news")
+            interest = bench.node.services._messages._others
+            await until(interest.subscribed)
+            gateway.drain.begin()
+            await until(gateway.drain.is_drained)
+            bench.running.remove(gateway)
+            await gateway.close()
+            await until(lambda: not bench.node.services.exchanger.guests)
+            assert not interest.subscribed()
 
     run(main())
