@@ -95,7 +95,7 @@ class Plan:
     moves_connections: bool = False
     """Whether connections to the shared port move between the shards all the time."""
     gateways: int = 0
-    """How many gateways there are. Clients connect to them as often as to a node."""
+    """How many gateways there are. Clients of all kinds connect to them as to nodes."""
 
     @property
     def has_repairs(self) -> bool:

@@ -181,7 +181,11 @@ class Cluster:
     def _run(self) -> None:
         world, plan = self.world, self.plan
         self._start_nodes()
-        self.clients = [self._make_client(number) for number in range(plan.clients)]
+        # Some keep to the gateways: faults there would otherwise drive all to the nodes for good.
+        self.clients = [
+            self._make_client(number, None if number % 3 else self.gateways)
+            for number in range(plan.clients)
+        ]
         takers = self._make_takers()
         if self._transactors is not None:
             self._transactors.begin()
@@ -240,15 +244,19 @@ class Cluster:
             self._await_start()
         elif world.seed % 8:
             world.wait(DRAIN_SECONDS, lambda: not self._groups_without_leader())
+            world.wait(DRAIN_SECONDS, self._do_gateways_serve)
+
+    def _do_gateways_serve(self) -> bool:
+        return all(gateway.is_serving for gateway in self.gateways.values())
 
     def _await_start(self) -> None:
         """Wait until every shard takes all commands."""
 
         def is_up() -> bool:
-            return all(
+            return self._do_gateways_serve() and all(
                 node.shards and node._shared.feature_level == FEATURE_LEVEL
                 for node in self.nodes.values()
-            ) and all(gateway.is_serving for gateway in self.gateways.values())
+            )
 
         self.world.wait(DRAIN_SECONDS, lambda: is_up() and not self._groups_without_leader())
 
