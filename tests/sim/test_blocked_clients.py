@@ -198,7 +198,11 @@ def test_an_entry_wakes_one_consumer_of_each_group(cluster: Cluster) -> None:
     assert shared.total(Counter.WRITES_TOTAL) - before == 2
 
 
-def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(cluster: Cluster) -> None:
+@pytest.mark.parametrize("seconds", [5, 7])
+def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(
+    cluster: Cluster, seconds: int
+) -> None:
+    """Both stalls outlast the request timeout. After the longer, workers have to reconnect."""
     draw, operator = cluster.world.draw, Client(cluster, 1)
     operator.ask(*[f"XGROUP CREATE {{{tag}}}s g $ MKSTREAM" for tag in "ab"])
     reading = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 NOACK STREAMS {a}s {b}s > >"
@@ -209,9 +213,13 @@ def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(cluster: Cl
         "BLMOVE a c LEFT LEFT 0",
         reading,
     )
-    workers = [Client(cluster, node, *[each] * 200) for each in commands for node in (1, 2)]
+    present = {
+        (each, node): Client(cluster, node, *[each] * 200) for each in commands for node in (1, 2)
+    }
+    workers = [*present.values()]
     producers: dict[str, Client] = {}
     for _ in range(4):
+        operator = Client(cluster, 1) if operator.is_closed else operator
         adding = {f"job{len(producers) + at}": Client(cluster, 1 + at % 3) for at in range(12)}
         slot = slot_of(draw.choice([b"a", b"b"]))
         operator.send(f"RAFTER.RESHARD MOVE {draw.randint(1, 2)} {slot}-{slot}")
@@ -221,10 +229,19 @@ def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(cluster: Cl
             let_pass(cluster, draw.choice([0.002, 0.004, 0.008, 0.08]))
         producers |= adding
         for node in draw.sample([1, 2, 3], 2):
-            pause(cluster, node, 6)
+            pause(cluster, node, seconds)
         let_pass(cluster, 12)
+        for each, node in [place for place, worker in present.items() if worker.is_closed]:
+            present[each, node] = Client(cluster, node, *[each] * 200)
+            workers.append(present[each, node])
+    let_pass(cluster, 1)
+    assert (len(workers) == len(present)) == (seconds == 5)
     taken = re.findall(r"job\d+", str([each.replies for each in workers]))
-    added = {job for job, each in producers.items() if isinstance(each.replies[0], int | bytes)}
+    added = {
+        job
+        for job, each in producers.items()
+        if any(isinstance(reply, int | bytes) for reply in each.replies)
+    }
     assert len(taken) == len({*taken})
     assert added <= {*taken}
     assert "TIMEOUT" not in str([each.replies for each in workers])
