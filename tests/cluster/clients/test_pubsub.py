@@ -262,18 +262,18 @@ def check_invalidations(port: int, writer_port: int) -> None:
 
 
 @pytest.mark.slow
-def test_no_message_overtakes_that_of_a_script_at_a_busy_gateway(tmp_path: Path) -> None:
+def test_no_message_overtakes_that_of_a_script_at_a_busy_inlet(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 2, shards=3, groups=1, replication=1) as cluster:
         leader = cluster[wait_for(lambda: cluster.leader_of(1))]
-        other, gateway = cluster[3 - leader.node], shard_of_group(1, 3)
-        free = (gateway + 1) % 3
+        other, inlet = cluster[3 - leader.node], shard_of_group(1, 3)
+        free = (inlet + 1) % 3
         for node in cluster:
             with ExitStack() as stack:
                 subscriber = subscribe(stack, other.client_port + 1 + free, f"of {node.node}")
                 client = stack.enter_context(connect(node.client_port + 1 + free))
                 script = client.register_script("redis.call('publish', ARGV[1], 'first')")
                 script(args=["nobody's"])
-                pid = other.shard_pids()[gateway]
+                pid = other.shard_pids()[inlet]
                 os.kill(pid, signal.SIGSTOP)
                 threading.Timer(0.2, os.kill, (pid, signal.SIGCONT)).start()
                 script(args=[f"of {node.node}"])
