@@ -4,9 +4,9 @@ A subscription is confirmed once all reachable shards know of it, so it gets eve
 published afterwards. Usually they know already, because announcements name hash slots and not
 channels. The subscriptions of one loop iteration share an announcement.
 
-A shard tells the other shards of its node. Each of them, as a gateway, tells its partners on other
+A shard tells the other shards of its node. Each of them, as an inlet, tells its partners on other
 nodes if the slot is new to the node, and acknowledges once they have. The shards of a node without
-gateways are told directly.
+inlets are told directly.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Replies
 from rafterd.pubsub.interest import NodeInterest, OthersInterest, OwnInterest, Peer
-from rafterd.pubsub.peers import GATEWAY_WAIT_SECONDS, WAIT_SECONDS, Item, Peers
+from rafterd.pubsub.peers import INLET_WAIT_SECONDS, WAIT_SECONDS, Item, Peers
 
 
 class Announcements:
@@ -46,7 +46,7 @@ class Announcements:
             now_seconds,
         )
         self._partners = _Audience(
-            self._node, peers.is_partner_of, GATEWAY_WAIT_SECONDS, peers, call_soon, now_seconds
+            self._node, peers.is_partner_of, INLET_WAIT_SECONDS, peers, call_soon, now_seconds
         )
         self._unacknowledged: dict[Peer, int] = {}  # acknowledgements to retry
         self._links: dict[Peer, object] = {}  # identifies the present link to each sister

@@ -36,27 +36,27 @@ from rafterd.rpc import Answers
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
-_GATEWAY: Final = -1
-"""In place of a shard: whichever is the gateway of the node."""
+_INLET: Final = -1
+"""In place of a shard: whichever is the inlet of the node."""
 _Route: TypeAlias = tuple[Peer, int]
 """The shard to tell, and the node that has the gap."""
 
 
 class Gaps:
-    """Runs on the event loop of its shard. `gateway_of` returns None for a node out of reach."""
+    """Runs on the event loop of its shard. `inlet_of` returns None for a node out of reach."""
 
     def __init__(
         self,
         hub: MessageHub,
         peers: Peers,
         own: OwnInterest,
-        gateway_of: Callable[[int], Peer | None],
+        inlet_of: Callable[[int], Peer | None],
         now_seconds: Callable[[], float],
     ) -> None:
         self._hub = hub
         self._peers = peers
         self._own = own
-        self._gateway_of = gateway_of
+        self._inlet_of = inlet_of
         self._now_seconds = now_seconds
         self._node = peers.place[0]
         self._log = PeerLog(logger)
@@ -80,7 +80,7 @@ class Gaps:
         self.unreached = nodes
 
     def dropped(self, peer: Peer, channel: bytes) -> None:
-        """Record a message that a shard does not get, nor those for which it is the gateway."""
+        """Record a message that a shard does not get, nor those for which it is the inlet."""
         missed = Missed()
         missed.add(channel, self._now_seconds())
         self.report(peer, missed)
@@ -93,15 +93,15 @@ class Gaps:
         elif node == self._node:
             self._untold[peer, node].merge(missed)
         else:
-            is_reached = self._gateway_of(node) is not None
+            is_reached = self._inlet_of(node) is not None
             for told in [node] if is_reached else self._peers.other_nodes():
-                self._untold[(told, _GATEWAY), node].merge(missed)
+                self._untold[(told, _INLET), node].merge(missed)
 
     def report_everywhere(self, missed: Missed) -> None:
         """Record a gap of the whole cluster."""
         self._report_here(missed)
         for node in self._peers.other_nodes():
-            self.report((node, _GATEWAY), missed)
+            self.report((node, _INLET), missed)
 
     def receive(self, peer: Peer, number: int, node: int, packed: bytes) -> None:
         """Handle a GAP. Raises PayloadError."""
@@ -110,7 +110,7 @@ class Gaps:
         if peer[0] == self._node:
             self._check(missed)
         elif node != self._node:
-            self._untold[(node, _GATEWAY), node].merge(missed)
+            self._untold[(node, _INLET), node].merge(missed)
         else:
             # The clock of a paused virtual machine may stand still, which makes a message seem
             # older than a subscription. But the pause has also broken the links.
@@ -119,7 +119,7 @@ class Gaps:
         self.flush()
 
     def link_changed(self, peer: Peer, is_up: bool) -> None:
-        """Follow `Gateways.link_changed`. Call `flush` afterwards."""
+        """Follow `Inlets.link_changed`. Call `flush` afterwards."""
         node = peer[0]
         if not is_up:
             self.requests.link_lost(peer)
@@ -137,7 +137,7 @@ class Gaps:
         self._report_skipped()
         for route in [*self._untold]:
             (told, shard), node = route
-            peer = self._gateway_of(told) if shard == _GATEWAY else (told, shard)
+            peer = self._inlet_of(told) if shard == _INLET else (told, shard)
             if not self._is_needed(route):
                 del self._untold[route]
             elif peer is not None and peer in self._peers.connected:
@@ -163,7 +163,7 @@ class Gaps:
         if self._skipped:
             skipped, self._skipped = self._skipped, Missed()
             for node in self.unreached:
-                self.report((node, _GATEWAY), skipped)
+                self.report((node, _INLET), skipped)
 
     def _report_here(self, missed: Missed) -> None:
         for shard in range(self._peers.shard_count(self._node)):

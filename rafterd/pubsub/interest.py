@@ -100,7 +100,7 @@ class OwnInterest:
 
 
 class NodeInterest:
-    """The hash slots of all shards of this node together, as a gateway announces them."""
+    """The hash slots of all shards of this node together, as an inlet announces them."""
 
     def __init__(self, is_wanted: Callable[[int], bool]) -> None:
         self._is_wanted = is_wanted

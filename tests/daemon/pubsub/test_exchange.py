@@ -217,7 +217,7 @@ def test_the_reply_to_a_script_waits_for_a_busy_shard_of_the_leaders_node() -> N
     assert not leader.holds
 
 
-def test_scripts_wait_for_a_frozen_gateway_once() -> None:
+def test_scripts_wait_for_a_frozen_inlet_once() -> None:
     world = World(NODES)
     world.result(world.shards[2, 1].subscribe(Listener(), b"news"))
     world.freeze((2, 0))

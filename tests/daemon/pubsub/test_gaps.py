@@ -106,7 +106,7 @@ def test_subscribers_stay_through_faults_that_lose_nothing():
     assert [(len(each.pushed), each.is_closed) for each in clients] == [(7, False)] * 2
 
 
-def test_a_message_dies_with_a_gateway_that_could_not_pass_it_on_in_time():
+def test_a_message_dies_with_an_inlet_that_could_not_pass_it_on_in_time():
     world = World(NODES)
     client = subscribe(world, (2, 1))
     endpoint = world.shards[2, 1].links.endpoint

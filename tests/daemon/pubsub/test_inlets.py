@@ -27,14 +27,14 @@ def test_messages_and_subscriptions_use_only_the_links_between_partners():
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_nothing_is_lost_or_reordered_while_a_gateway_is_down_and_when_it_returns(seed):
-    world, client, gateway = World({1: 2, 2: 3}, seed), Listener(), (2, seed % 2)
+def test_nothing_is_lost_or_reordered_while_an_inlet_is_down_and_when_it_returns(seed):
+    world, client, inlet = World({1: 2, 2: 3}, seed), Listener(), (2, seed % 2)
     publisher = world.shards[1, seed % 2]
-    world.stop(gateway)
+    world.stop(inlet)
     world.run(steps=10)
     world.fabric.delay_steps_max = 10
     world.result(world.shards[2, 2].subscribe(client, b"news"))
-    world.start(gateway)
+    world.start(inlet)
     for number in range(100):
         publisher.hub.tell(b"news", b"%d" % number)
         world.run(steps=1)
@@ -43,7 +43,7 @@ def test_nothing_is_lost_or_reordered_while_a_gateway_is_down_and_when_it_return
     assert publisher.publish(b"nobody's", b"x")() == 0  # the stand-in would be asked
 
 
-def test_a_former_gateway_cannot_deliver_a_message_behind_a_later_one():
+def test_a_former_inlet_cannot_deliver_a_message_behind_a_later_one():
     world = World(NODES)
     clients, publisher = world.subscribe_all(b"news"), world.shards[1, 1]
     thaw = world.freeze((2, 1))
@@ -58,7 +58,7 @@ def test_a_former_gateway_cannot_deliver_a_message_behind_a_later_one():
     assert world.shards[2, 0].hub.dropped_total == 1
 
 
-def test_a_restarted_gateway_is_not_used_before_it_knows_the_subscriptions_of_its_node():
+def test_a_restarted_inlet_is_not_used_before_it_knows_the_subscriptions_of_its_node():
     world = World({1: 2, 2: 3})
     clients = world.subscribe_all(b"news")
     world.stop((2, 1))

@@ -1,4 +1,4 @@
-"""Chooses the gateway of each other node: the shard that spreads this shard's messages there.
+"""Chooses the inlet of each other node: the shard that spreads this shard's messages there.
 
 Normally it is this shard's partner, which announces the subscriptions of its whole node. While the
 partner is unreachable, another shard of that node stands in, and gets all messages.
@@ -12,8 +12,8 @@ from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import Item, Peers
 
 
-class Gateways:
-    """`on_change(node, before)` reports a new choice, with the former gateway if there was one."""
+class Inlets:
+    """`on_change(node, before)` reports a new choice, with the former inlet if there was one."""
 
     def __init__(self, peers: Peers, on_change: Callable[[int, Peer | None], None]) -> None:
         self._peers = peers
@@ -22,7 +22,7 @@ class Gateways:
         self._probed: dict[Peer, None] = {}
         self._stand_ins: dict[int, Peer] = {}
         self.by_node: dict[int, Peer | None] = {}
-        """For the nodes that have gateways: the present one, or None if none is reachable."""
+        """For the nodes that have inlets: the present one, or None if none is reachable."""
 
     def select(self, interested: Collection[Peer]) -> list[Peer]:
         """Return the connected shards to send to, given those that have announced interest."""
