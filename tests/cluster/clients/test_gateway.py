@@ -2,36 +2,16 @@
 
 import contextlib
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import redis
 
-from tests.cluster.kit import HOST, PORTS_PER_NODE, STOP_SECONDS, Cluster, Node, running_cluster
-from tests.support import warm
-from tests.support.ports import free_ports
+from tests.cluster.gateways import running_gateway
+from tests.cluster.kit import HOST, STOP_SECONDS, Cluster, running_cluster
 from tests.support.waiting import wait_for
 from tests.transport.tls_support import Authority
 
 PATIENT = "request_timeout_seconds = 60"
-
-
-@contextlib.contextmanager
-def running_gateway(cluster: Cluster, directory: Path, settings: str = "") -> Iterator[Node]:
-    """Start a gateway in the empty directory `home`. It may not serve yet."""
-    gateway = Node(99, directory, free_ports(PORTS_PER_NODE), settings)
-    (directory / "home").mkdir()
-    with gateway.log_path.open("ab") as log:
-        gateway.process = warm.start(
-            "rafterd.main", "gateway", "--config", str(gateway.config_path),
-            "--endpoints", cluster.endpoints, "--client-listen", gateway.endpoint,
-            "--http-listen", f"{HOST}:{gateway.http_port}",
-            stdout=log, stderr=log, directory=directory / "home",
-        )  # fmt: skip
-    try:
-        yield gateway
-    finally:
-        gateway.kill()
 
 
 def call(connection: redis.Connection, *words: str) -> object:
