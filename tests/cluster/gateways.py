@@ -1,6 +1,8 @@
 """A gateway in front of a `Cluster`."""
 
 import contextlib
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,17 +12,27 @@ from tests.support.ports import free_ports
 
 
 @contextlib.contextmanager
-def running_gateway(cluster: Cluster, directory: Path, settings: str = "") -> Iterator[Node]:
-    """Start a gateway in the empty directory `home`. It may not serve yet."""
-    gateway = Node(99, directory, free_ports(PORTS_PER_NODE), settings)
-    (directory / "home").mkdir()
+def running_gateway(
+    cluster: Cluster, directory: Path, settings: str = "", *, is_warm: bool = True
+) -> Iterator[Node]:
+    """Start a gateway in the empty directory `home`. It may not serve yet.
+
+    A warm one starts sooner, and shares its memory with other processes of the tests.
+    """
+    gateway, home = Node(99, directory, free_ports(PORTS_PER_NODE), settings), directory / "home"
+    home.mkdir()
+    arguments = (
+        "gateway", "--config", str(gateway.config_path), "--endpoints", cluster.endpoints,
+        "--client-listen", gateway.endpoint, "--http-listen", f"{HOST}:{gateway.http_port}",
+    )  # fmt: skip
     with gateway.log_path.open("ab") as log:
-        gateway.process = warm.start(
-            "rafterd.main", "gateway", "--config", str(gateway.config_path),
-            "--endpoints", cluster.endpoints, "--client-listen", gateway.endpoint,
-            "--http-listen", f"{HOST}:{gateway.http_port}",
-            stdout=log, stderr=log, directory=directory / "home",
-        )  # fmt: skip
+        gateway.process = (
+            warm.start("rafterd.main", *arguments, stdout=log, stderr=log, directory=home)
+            if is_warm
+            else subprocess.Popen(
+                [sys.executable, "-m", "rafterd", *arguments], stdout=log, stderr=log, cwd=home
+            )
+        )
     try:
         yield gateway
     finally:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import socket
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any, cast
 
@@ -50,6 +50,31 @@ class Connection:
         return await self.read()
 
 
+async def embedded_gateway(
+    stack: contextlib.AsyncExitStack,
+    invitation: Any,
+    port: int,
+    on_fatal: Callable[[BaseException], None],
+    overrides: dict[str, str],
+    wall_error_seconds: float = 0.0,
+) -> GatewayServices:
+    """Start the services of a gateway on this loop, until `stack` ends. The caller ticks them."""
+    identity, inherited = parse_invitation(invitation)
+    own = {"node.shards": "1", "client.listen": f"{HOST}:{port}", **overrides}
+    config = load_config(overrides=identity | own, defaults=inherited).config
+    shared = SharedState(1, config.cluster.groups, config.nodes)
+    control = stack.enter_context(socket.socket())
+    identified = identity_from_config(config)._replace(incarnation=port)
+    boot = ShardBoot(config, identified, 0, shared, control, {}, NodeTls(config))
+    environment = Environment(
+        files=cast("Any", None), wall_seconds=lambda: time.time() + wall_error_seconds
+    )
+    gateway = GatewayServices(boot, asyncio.get_running_loop(), on_fatal, environment)
+    stack.push_async_callback(gateway.close)
+    await gateway.start()
+    return gateway
+
+
 class Bench:
     """Ticks the node and the gateways while they are in `running`."""
 
@@ -77,21 +102,11 @@ class Bench:
         self, wall_error_seconds: float = 0.0, **overrides: str
     ) -> tuple[GatewayServices, int]:
         """Return a gateway that serves, and its port. Any use of a file fails."""
-        identity, inherited = parse_invitation(await self.admin.call("RAFTER.NODE GATEWAY 1"))
-        port = free_ports(1)
-        own = {"node.shards": "1", "client.listen": f"{HOST}:{port}"}
-        own |= {key.replace("__", "."): text for key, text in overrides.items()}
-        config = load_config(overrides=identity | own, defaults=inherited).config
-        shared = SharedState(1, config.cluster.groups, config.nodes)
-        control = self._stack.enter_context(socket.socket())
-        identified = identity_from_config(config)._replace(incarnation=port)
-        boot = ShardBoot(config, identified, 0, shared, control, {}, NodeTls(config))
-        environment = Environment(
-            files=cast("Any", None), wall_seconds=lambda: time.time() + wall_error_seconds
+        port, invitation = free_ports(1), await self.admin.call("RAFTER.NODE GATEWAY 1")
+        own = {key.replace("__", "."): text for key, text in overrides.items()}
+        gateway = await embedded_gateway(
+            self._stack, invitation, port, self.fatal.append, own, wall_error_seconds
         )
-        gateway = GatewayServices(boot, asyncio.get_running_loop(), self.fatal.append, environment)
-        self._stack.push_async_callback(gateway.close)
-        await gateway.start()
         self.running.append(gateway)
         await until(gateway.is_replayed)
         await gateway.open_client_listeners()
