@@ -184,7 +184,7 @@ class Survivors:
     def __init__(self, cluster: Cluster, node: int, kinds: Iterable[Kind]) -> None:
         self._world = cluster.world
         self._loop = cluster._make_loop("of survivors")
-        self._address = cluster.nodes[node].host, CLIENT_PORT
+        self._address = cluster.entrances[node].host, CLIENT_PORT
         self._connections: dict[Kind, Connection] = {}
         self._rounds = dict.fromkeys(kinds, 0)
         self._tasks: list[asyncio.Task[str]] = []
