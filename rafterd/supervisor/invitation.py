@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import queue
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
@@ -47,11 +48,7 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
 
     A thread that waits for a silent endpoint may outlive the call by ANSWER_SECONDS.
     """
-    with join_errors():
-        clients = {
-            text: admin_client(Address.parse(text), config, environment, ANSWER_SECONDS)
-            for text in config.gateway.endpoints
-        }
+    clients = _make_clients(config, environment)
     answers: queue.SimpleQueue[tuple[str, Invitation | Exception]] = queue.SimpleQueue()
     is_done, log, denying = threading.Event(), PeerLog(logger), set[str]()
 
@@ -75,6 +72,28 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
             log.report(endpoint, code, LogEvent("gateway waits", endpoint=endpoint, reason=reason))
     finally:
         is_done.set()
+
+
+def ask_endpoints(
+    config: Config, environment: Mapping[str, str], on_invited: Callable[[], None]
+) -> None:
+    """Ask each endpoint once, on a thread of its own. Report each invitation there."""
+
+    def ask(client: Client) -> None:
+        if isinstance(_ask(client), Invitation):
+            on_invited()
+
+    with contextlib.suppress(JoinError):  # a file for TLS may be unreadable for the moment
+        for client in _make_clients(config, environment).values():
+            threading.Thread(target=ask, args=[client], daemon=True).start()
+
+
+def _make_clients(config: Config, environment: Mapping[str, str]) -> dict[str, Client]:
+    with join_errors():
+        return {
+            text: admin_client(Address.parse(text), config, environment, ANSWER_SECONDS)
+            for text in config.gateway.endpoints
+        }
 
 
 def parse_invitation(reply: object) -> Invitation:

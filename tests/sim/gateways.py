@@ -5,20 +5,25 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from rafterd import __version__
 from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
-from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.shared import SharedState
 from rafterd.shard.gateway.host import GatewayHost
 from rafterd.shard.gateway.services import GatewayServices
 from rafterd.supervisor.gateway import _DEFAULTS, _FIXED
-from rafterd.supervisor.invitation import ANSWER_SECONDS, RETRY_SECONDS, Invitation, _ask
+from rafterd.supervisor.invitation import (
+    ANSWER_SECONDS,
+    RETRY_SECONDS,
+    Invitation,
+    parse_invitation,
+)
+from rafterd.supervisor.lookout import Lookout
 from rafterd.supervisor.node_identity import identity_from_config
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.network import Network
@@ -59,14 +64,6 @@ class GatewayShard(SimMain[GatewayServices]):
         routes_by = functools.partial(self._checks.ownership.routes_by, self.boot.config.node.id)
         services.host.rerouter.listeners.append(routes_by)
         return services
-
-
-class _Answered(contextlib.nullcontext[None]):
-    """A client for the real code, which blocks: its reply has already crossed the network."""
-
-    def __init__(self, reply: object) -> None:
-        super().__init__()
-        self.call = lambda *_, **__: reply
 
 
 class SimGateway:
@@ -114,39 +111,59 @@ class SimGateway:
         if not (self.is_up or self.is_kept_down):
             self._world.note(f"gateway {self.node} starts")
             self._supervisor = self._make_loop()
-            self._supervisor.call_soon(self._supervise, self._supervisor, set())
+            self._supervisor.call_soon(self._seek, self._supervisor, {})
 
     def _make_loop(self) -> SimLoop:
         return SimLoop(  # type: ignore[abstract]  # the rest is not used
             self._world, self._network, self.host, self.clock, self._loop_error
         )
 
-    def _supervise(self, loop: SimLoop, asked: set[str]) -> None:
-        if self._boot is None:
-            for host in sorted({node.host for node in self._nodes.values()} - asked):
-                asked.add(host)
-                loop.create_task(self._keep_asking(host)).add_done_callback(asyncio.Task.result)
-        elif self._boot.shared.get(0, Counter.NEEDS_INVITATION):
-            self._world.tally[INVITED_AGAIN] += 1
-            self._world.after(0.0, self.restart)
-        loop.call_later(LOOK_SECONDS, self._supervise, loop, asked)
+    def _seek(self, loop: SimLoop, asking: dict[str, asyncio.Task[None]]) -> None:
+        """Keep asking each endpoint, until one has given an invitation."""
+        if self._boot is not None:
+            return
+        for host in self._endpoints():
+            if host not in asking or asking[host].done():
+                asking[host] = self._ask(loop, host, self._accept)
+        loop.call_later(RETRY_SECONDS, self._seek, loop, asking)
 
-    async def _keep_asking(self, host: str) -> None:
-        supervisor = self._supervisor
-        while self._boot is None:
+    def _endpoints(self) -> list[str]:
+        return sorted(node.host for node in self._nodes.values())
+
+    def _ask(
+        self, loop: SimLoop, host: str, on_invited: Callable[[Invitation], None]
+    ) -> asyncio.Task[None]:
+        async def ask() -> None:
             with (
                 contextlib.suppress(LostError),
                 contextlib.closing(await Connection.open((host, CLIENT_PORT))) as connection,
             ):
                 connection.send([(b"RAFTER.NODE", b"GATEWAY", __version__.encode())])
-                reply = await connection.receive(ANSWER_SECONDS)
-                if isinstance(reply, list) and self._boot is None:
-                    client: Any = _Answered(reply)
-                    invitation = _ask(client)
-                    assert isinstance(invitation, Invitation), invitation
-                    self._boot = self._make_boot(invitation)
-                    self._world.after(0.0, self._start_shard, supervisor)
-            await asyncio.sleep(RETRY_SECONDS)
+                if isinstance(reply := await connection.receive(ANSWER_SECONDS), list):
+                    on_invited(parse_invitation(reply))
+
+        task = loop.create_task(ask())
+        task.add_done_callback(asyncio.Task.result)
+        return task
+
+    def _accept(self, invitation: Invitation) -> None:
+        loop = self._supervisor
+        if self._boot is not None or loop is None:
+            return
+
+        def ask_endpoints(on_invited: Callable[[], None]) -> None:
+            for host in self._endpoints():
+                self._ask(loop, host, lambda _invitation: on_invited())
+
+        self._boot = self._make_boot(invitation)
+        self._world.after(0.0, self._start_shard, loop)
+        self._supervise(loop, Lookout(self._boot.shared, ask_endpoints, loop.time))
+
+    def _supervise(self, loop: SimLoop, lookout: Lookout) -> None:
+        if lookout.needs_invitation():
+            self._world.tally[INVITED_AGAIN] += 1
+            self._world.after(0.0, self.restart)
+        loop.call_later(LOOK_SECONDS, self._supervise, loop, lookout)
 
     def _make_boot(self, invitation: Invitation) -> ShardBoot:
         # The limits of a plan may be tinier than those that a configuration can have.

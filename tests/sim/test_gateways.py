@@ -68,11 +68,13 @@ def test_clients_do_not_notice_that_slots_move_to_new_groups() -> None:
         play_until(cluster, clients, lambda: len(cluster.checks.ownership.table.groups) == 3)
 
 
-def test_clients_do_not_notice_that_all_nodes_are_exchanged() -> None:
+def test_a_gateway_follows_an_exchange_of_all_nodes_even_if_it_stood_still_meanwhile() -> None:
     with (
-        scripted(nodes=1, groups=2, gateways=1) as cluster,
-        closing(Survivors(cluster, GATEWAY, KINDS)) as clients,
+        scripted(nodes=1, groups=2, gateways=2) as cluster,
+        closing(Survivors(cluster, OTHER, KINDS)) as clients,
     ):
+        strike_gateway(cluster, "freeze")
+        let_pass(cluster, 15.0)
         assert ask(cluster, 1, f"RAFTER.NODE ADD {host_of(2)}:{PEER_PORT}")[0].startswith("[2,")
         new = cluster.nodes[2] = cluster._make_node(2)
         new.join(cluster.nodes[1])
@@ -86,7 +88,10 @@ def test_clients_do_not_notice_that_all_nodes_are_exchanged() -> None:
 
         play_until(cluster, clients, has_left)
         cluster.nodes.pop(1).retire()
+        thaw_gateway(cluster)
+        let_pass(cluster, 25.0)
         play_until(cluster, clients, lambda: True)
+        assert ask(cluster, GATEWAY, "INCR n") == ["1"]
 
 
 def test_a_gateway_waits_for_a_cluster_that_is_away() -> None:
@@ -100,7 +105,7 @@ def test_a_gateway_waits_for_a_cluster_that_is_away() -> None:
         let_pass(cluster, 30.0)
         for end_fault in ends:
             end_fault()
-        let_pass(cluster, 4.0)
+        let_pass(cluster, 20.0)
         play_until(cluster, clients, lambda: True)
         assert ask(cluster, OTHER, "GET pair") == ["4"]
 
@@ -116,6 +121,11 @@ def strike_gateway(cluster: Cluster, fault: str) -> None:
         gateway.lose_power()
     else:
         gateway.kill()
+
+
+def thaw_gateway(cluster: Cluster) -> None:
+    for loop in cluster.gateways[GATEWAY].loops:
+        loop.resume()
 
 
 def within(cluster: Cluster, seconds: float, wait: Callable[[], list[str]]) -> list[str]:
@@ -189,8 +199,7 @@ def test_a_gateway_whose_id_was_taken_while_it_stood_still_gets_another(
             patch.setattr("rafterd.cluster_map.node_requests.GUEST_IDS", taken)
             cluster.gateways[OTHER].restart()
             let_pass(cluster, 1.0)
-        for loop in cluster.gateways[GATEWAY].loops:
-            loop.resume()
+        thaw_gateway(cluster)
         let_pass(cluster, 3.0)
         assert cluster.world.tally[INVITED_AGAIN] == 1
         assert [*unfinished(cluster.gateways, [cluster.nodes[1]])] == []

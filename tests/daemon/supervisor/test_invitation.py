@@ -77,6 +77,19 @@ def test_a_gateway_waits_for_a_cluster_that_is_away_or_older_and_says_why(
     assert said in line
 
 
+def test_a_gateway_without_nodes_counts_only_the_endpoints_that_would_invite_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    endpoints = Endpoint(Unavailable("down")), Endpoint(REPLY), Endpoint(ServerError("LOADING"))
+    monkeypatch.setattr(invitation, "admin_client", lambda at, *_: endpoints[at.port - 1])
+    config = load_config(overrides={"gateway.endpoints": "a:1,a:2,a:3"}).config
+    before, invited = {*threading.enumerate()}, list[bool]()
+    invitation.ask_endpoints(config, {}, lambda: invited.append(True))
+    for thread in {*threading.enumerate()} - before:
+        thread.join()
+    assert invited == [True]
+
+
 def test_wrong_credentials_end_the_start_only_if_every_endpoint_denies_them(ask: Any) -> None:
     denied = ServerError("NOAUTH Authentication required.")
     assert ask(Endpoint(denied), Endpoint(Unavailable("down"), REPLY)) == INVITED
