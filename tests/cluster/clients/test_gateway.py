@@ -16,7 +16,7 @@ PATIENT = "request_timeout_seconds = 60"
 
 def call(connection: redis.Connection, *words: str) -> object:
     """Unlike `redis.Redis`, a connection never repeats a command."""
-    connection.send_command(*words)  # type: ignore[no-untyped-call]  # redis-py has no types here
+    connection.send_command(*words)
     return connection.read_response()
 
 
@@ -32,9 +32,9 @@ def test_a_client_notices_neither_the_loss_of_the_leader_nor_sigterm(tmp_path: P
         )
         stack.callback(client.disconnect)
         stack.callback(worker.disconnect)
-        worker.send_command("BLPOP", "jobs", 0)  # type: ignore[no-untyped-call]  # as above
+        worker.send_command("BLPOP", "jobs", 0)
         client_id, leader = call(client, "CLIENT", "ID"), cluster[cluster.leader_of(1)]
-        client.send_packed_command(client.pack_commands([("INCR", "count")] * 500))  # type: ignore[no-untyped-call]  # as above
+        client.send_packed_command(client.pack_commands([("INCR", "count")] * 500))
         leader.kill()
         assert [client.read_response() for _ in range(500)] == [*range(1, 501)]
         assert call(client, "RPUSH", "jobs", "job") == 1

@@ -33,10 +33,10 @@ class Connection:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self.writer = reader, writer
-        self._parser = hiredis.Reader(replyError=str)
+        self._parser = hiredis.Reader(replyError=cast("Any", str))
 
     def send(self, *words: str) -> None:
-        self.writer.write(hiredis.pack_command(words))
+        self.writer.write(hiredis.pack_command(cast("Any", words)))
 
     async def read(self) -> Any:
         while (reply := self._parser.gets()) is False:
