@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import functools
 import json
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from inspect import getsource
 from itertools import pairwise
 from typing import Final
@@ -57,6 +57,13 @@ def describe_type(expected: object) -> str:
     return _describe(inspect.type_info(expected))
 
 
+def section_header(section: str, set_keys: Container[str] = ()) -> str:
+    """Return a section's header. An unused one that the last release refuses is a comment."""
+    settings = [each for each in SETTINGS.values() if each.section == section]
+    is_unused = all(each.is_new and each.key not in set_keys for each in settings)
+    return f"# [{section}]" if is_unused else f"[{section}]"
+
+
 def to_toml(config: Config, origins: Mapping[str, str]) -> str:
     """Return the whole configuration as TOML, with a comment on where each set key comes from.
 
@@ -66,7 +73,7 @@ def to_toml(config: Config, origins: Mapping[str, str]) -> str:
     """
     lines: list[str] = []
     for section, content in SECTIONS.items():
-        lines.append(f"[{section}]")
+        lines.append(section_header(section, origins))
         for name in content.__struct_fields__:
             key = f"{section}.{name}"
             value = SETTINGS[key].value(config)

@@ -7,7 +7,7 @@ import re
 import textwrap
 from collections.abc import Iterator
 
-from rafterd.config.describe import LEFT_UNSET, describe_type, help_text
+from rafterd.config.describe import LEFT_UNSET, describe_type, help_text, section_header
 from rafterd.config.schema import SECTIONS, SETTINGS, Config
 from rafterd.multiraft.declarations import Change, Declaration
 from tools.manual.markup import table
@@ -108,7 +108,7 @@ def example() -> Iterator[str]:
     """Yield the lines of deploy/rafterd.toml."""
     yield EXAMPLE
     for name, section in SECTIONS.items():
-        yield f"\n# {section.__doc__}\n[{name}]"
+        yield f"\n# {section.__doc__}\n{section_header(name)}"
         for setting in _settings(name):
             note = "" if setting.change is Change.RESTART else f" [{_change(setting)}]"
             lines = textwrap.wrap(help_text(setting) + note, 98, break_on_hyphens=False)

@@ -44,6 +44,12 @@ def test_passwords_are_hidden_and_the_placeholder_is_refused(tmp_path: Path) -> 
         load_config(path)
 
 
+def test_a_section_that_the_last_release_refuses_is_shown_only_if_it_is_used() -> None:
+    assert "gateway" not in tomllib.loads(to_toml(*load_config()))
+    shown = to_toml(*load_config(overrides={"gateway.linger_seconds": "5"}))
+    assert tomllib.loads(shown)["gateway"] == {"linger_seconds": 5}
+
+
 def test_non_default_values_show_their_origin() -> None:
     loaded = load_config(environment={"RAFTERD_NODE__ID": "7"})
     lines = to_toml(loaded.config, loaded.origins).splitlines()

@@ -67,7 +67,7 @@ def test_without_any_source_the_embedded_default_runs_one_node() -> None:
 def test_the_example_of_deploy_has_every_key_with_its_default(write: Write) -> None:
     text = (Path(__file__).parents[3] / "deploy" / "rafterd.toml").read_text()
     text = text.replace("# replication = 3", "# replication = 1")  # the default of one node
-    config, origins = load_config(write(re.sub(r"(?m)^# (?=\w+ = \S+$)", "", text)))
+    config, origins = load_config(write(re.sub(r"(?m)^# (?=\w+ = \S+$|\[\w+\]$)", "", text)))
     assert config == load_config().config
     assert origins.keys() == {
         f"{section.name}.{key.name}"
@@ -238,7 +238,7 @@ def test_wrong_variables_and_flags_are_named() -> None:
         'environment RAFTERD_NODE__ID: node.id: found "x"; allowed: an integer from 1 to 65535',
         "environment RAFTERD_NODE__IDD: node.idd: unknown key; did you mean node.id?",
         (
-            "command line: a.b: unknown section; known: node, client, cluster, http, log, "
+            "command line: a.b: unknown section; known: node, client, cluster, gateway, http, log, "
             "sharding, peer, raft, storage, snapshot"
         ),
         'command line: node.shards: found ""; allowed: an integer from 0 to 64',

@@ -151,7 +151,7 @@ def test_names_follow_the_conventions() -> None:
 def test_every_shard_counter_is_exported() -> None:
     exported = {counter for counter in Counter.ALL if counter.help}
     summary = {Counter.WAL_SYNCS_TOTAL, Counter.WAL_SYNC_MICROSECONDS_TOTAL}
-    internal = {Counter.HEARTBEAT, Counter.PID, Counter.STATE}
+    internal = {Counter.HEARTBEAT, Counter.PID, Counter.STATE, Counter.NEEDS_INVITATION}
     # Prometheus takes rates and maxima itself, and reads and writes tell nothing without Redis.
     information = {
         Counter.COMMANDS_PER_SECOND,
