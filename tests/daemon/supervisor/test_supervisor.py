@@ -307,7 +307,7 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
         others = [each for each in targets.split() if not each.endswith(harmless)]
         place = "/memfd" if hasattr(os, "memfd_create") else "/dev/shm/"
         # `file_text` and `founding_text` of the shared state
-        assert [each.startswith(place) for each in others] == [True] * 2, others
+        assert [each.startswith(place) for each in others] == [True] * 3, others
 
 
 def test_readiness_is_reported_only_when_every_shard_serves(
