@@ -33,7 +33,7 @@ from tests.sim.checks import Checks
 from tests.sim.message_faults import MessageFaults
 
 Machine = TypeVar("Machine", bound=StateMachine)
-Services = TypeVar("Services", bound=ClientServices)
+Services = TypeVar("Services", bound=ClientServices[Any])
 
 HEARTBEAT_TICKS = 3
 SLOW_TICKS = 10
