@@ -306,7 +306,7 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
         harmless = "/lock", "(deleted)", "/dev/urandom"  # some builds of Python keep that open
         others = [each for each in targets.split() if not each.endswith(harmless)]
         place = "/memfd" if hasattr(os, "memfd_create") else "/dev/shm/"
-        # `file_text` and `founding_text` of the shared state
+        # `file_text`, `founding_text` and `guests_text` of the shared state
         assert [each.startswith(place) for each in others] == [True] * 3, others
 
 
