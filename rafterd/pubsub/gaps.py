@@ -11,6 +11,8 @@ and is not older than the confirmation.
 | A link or a queue is full, or a link breaks under unconfirmed messages | `publications.py` |
 | A subscription was confirmed before a silent shard had heard of it | `OthersInterest.skipped` |
 | A leader is gone, and may not have published the messages of its entries | `unheard.py` |
+| A guest has no link to the publisher's shard | `absence.py` |
+| A relay cannot pass a message on to a guest | `relay.py` |
 | A broken link returns, to a node whose version tells no gaps | `Gaps.link_changed` |
 
 The death of a node is no gap in itself. That is why subscribers have no leases like those of
@@ -29,13 +31,15 @@ from rafter_core.log_event import LogEvent
 from rafter_core.slices import Work
 from rafter_kv.server.front_end.message_hub import KINDS, PATTERN, MessageHub
 from rafter_transport.peer_log import PeerLog
-from rafterd.pubsub.interest import OwnInterest, Peer, slot_of
+from rafterd.pubsub.interest import OthersInterest, OwnInterest, Peer, slot_of
 from rafterd.pubsub.missed import Missed
 from rafterd.pubsub.peers import Item, Peers, Requests
 from rafterd.rpc import Answers
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
+ALL_GUESTS: Final = 0
+"""In place of the node that has a gap."""
 _INLET: Final = -1
 """In place of a shard: whichever is the inlet of the node."""
 _Route: TypeAlias = tuple[Peer, int]
@@ -50,12 +54,14 @@ class Gaps:
         hub: MessageHub,
         peers: Peers,
         own: OwnInterest,
+        others: OthersInterest,
         inlet_of: Callable[[int], Peer | None],
         now_seconds: Callable[[], float],
     ) -> None:
         self._hub = hub
         self._peers = peers
         self._own = own
+        self._others = others
         self._inlet_of = inlet_of
         self._now_seconds = now_seconds
         self._node = peers.place[0]
@@ -86,7 +92,7 @@ class Gaps:
         self.report(peer, missed)
 
     def report(self, peer: Peer, missed: Missed) -> None:
-        """Record a gap of one shard of this node, or of another node as a whole."""
+        """Record a gap of one shard of this node, of another node as a whole, or of guests."""
         node = peer[0]
         if peer == self._peers.place:
             self._check(missed)
@@ -94,12 +100,13 @@ class Gaps:
             self._untold[peer, node].merge(missed)
         else:
             is_reached = self._inlet_of(node) is not None
-            for told in [node] if is_reached else self._peers.other_nodes():
+            for told in [node] if is_reached else dict.fromkeys([node, *self._peers.other_nodes()]):
                 self._untold[(told, _INLET), node].merge(missed)
 
     def report_everywhere(self, missed: Missed) -> None:
         """Record a gap of the whole cluster."""
         self._report_here(missed)
+        self._report_to_guests(missed, self._node)
         for node in self._peers.other_nodes():
             self.report((node, _INLET), missed)
 
@@ -109,12 +116,16 @@ class Gaps:
         self._peers.post(peer, [Item.NOTED, number])
         if peer[0] == self._node:
             self._check(missed)
+        elif node == ALL_GUESTS:
+            self._report_to_guests(missed, peer[0])
         elif node != self._node:
             self._untold[(node, _INLET), node].merge(missed)
         else:
             # The clock of a paused virtual machine may stand still, which makes a message seem
-            # older than a subscription. But the pause has also broken the links.
-            lost_seconds = self._lost_seconds.get(peer[0], -inf)
+            # older than a subscription. But the pause has also broken the links: at a guest, whose
+            # subscribers outlast the failure of a node, only the loss of all counts.
+            nodes = self._peers.other_nodes() if self._peers.is_guest else [peer[0]]
+            lost_seconds = min((self._lost_seconds.get(each, -inf) for each in nodes), default=-inf)
             self._report_here(missed.retimed(lambda seconds: max(seconds, lost_seconds)))
         self.flush()
 
@@ -123,7 +134,8 @@ class Gaps:
         node = peer[0]
         if not is_up:
             self.requests.link_lost(peer)
-            self._lost_seconds[node] = self._now_seconds()
+            if node not in self._peers.guests:
+                self._lost_seconds[node] = self._now_seconds()
         if self._peers.tells_gaps(node):
             self._lost_old.discard(peer)  # with another version, it has only been restarted
         elif not is_up:
@@ -150,7 +162,13 @@ class Gaps:
     def _is_needed(self, route: _Route) -> bool:
         (told, _), node = route
         nodes = [self._node, *self._peers.other_nodes()]
-        return all(each in nodes and self._peers.tells_gaps(each) for each in (told, node))
+        if not all(map(self._peers.tells_gaps, (told, node))):
+            return False
+        if told == node:
+            return node in nodes or node in self._peers.guests
+        # A node that is out of reach will have forgotten a guest by the time that it returns.
+        reached = [each for each in nodes if self._inlet_of(each) is not None]
+        return told in nodes and (node in nodes or told in reached or not reached)
 
     def _finish(self, request: tuple[_Route, Missed], answers: Answers) -> None:
         (peer, node), missed = request
@@ -164,6 +182,11 @@ class Gaps:
             skipped, self._skipped = self._skipped, Missed()
             for node in self.unreached:
                 self.report((node, _INLET), skipped)
+
+    def _report_to_guests(self, missed: Missed, publisher: int) -> None:
+        self._others.note_any()  # for the guests that this shard does not know
+        for guest in self._peers.guests - {publisher}:
+            self.report((guest, 0), missed)
 
     def _report_here(self, missed: Missed) -> None:
         for shard in range(self._peers.shard_count(self._node)):

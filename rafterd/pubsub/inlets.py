@@ -53,6 +53,11 @@ class Inlets:
                 peers.post((node, 1), [Item.PROBE])
         self._choose(node)
 
+    def forget(self, guest: int) -> None:
+        """Forget a guest that has gone."""
+        self._ready.pop(guest, None)
+        self.by_node.pop(guest, None)
+
     def ready(self, peer: Peer) -> None:
         """Handle the answer to a probe."""
         if peer in self._probed and peer[0] in self._ready:

@@ -15,6 +15,7 @@ from typing import Final, TypeAlias
 
 from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN
 from rafter_kv.slots import SLOT_COUNT
+from rafter_transport.payload import PayloadError
 
 Peer: TypeAlias = tuple[int, int]
 """A shard as (node, shard)."""
@@ -23,6 +24,14 @@ ALL_CHANNELS: Final = SLOT_COUNT
 """A pseudo-slot for patterns, which may match a channel in any slot."""
 _SLOT_MASK: Final = SLOT_COUNT - 1
 _NOBODY: Final[frozenset[Peer]] = frozenset()
+
+
+def checked_slots(slots: list[object]) -> list[int]:
+    """Check a field of an item. Raises PayloadError."""
+    checked = [slot for slot in slots if type(slot) is int and 0 <= slot <= ALL_CHANNELS]
+    if len(checked) != len(slots):
+        raise PayloadError("interest is in hash slots")
+    return checked
 
 
 def slot_of(kind: int, name: bytes) -> int:
@@ -182,6 +191,10 @@ class OthersInterest:
         if kind != CHANNEL or ALL_CHANNELS not in self._peers:
             return peers
         return peers | self._peers[ALL_CHANNELS]
+
+    def note_any(self) -> None:
+        """Record a message of any slot."""
+        self._is_used_blindly = True
 
     def note_time(self, now_seconds: float) -> None:
         """Give the latest messages a time. Call it several times a second."""

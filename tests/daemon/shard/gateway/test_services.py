@@ -12,6 +12,7 @@ from rafterd import __version__
 from rafterd.cluster_settings.writer import SPREAD_SECONDS
 from rafterd.multiraft.leaders.leadership import Lead
 from rafterd.multiraft.routing.time_exchange import Time
+from rafterd.pubsub import absence
 from rafterd.serving.status.guest_list import shared_guests
 from rafterd.shard.gateway.settings import USERS_NEED_NODE
 from rafterd.shard.guest_desk import Configure
@@ -232,7 +233,9 @@ def test_a_node_takes_no_order_from_a_gateway(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(tmp_path: Path) -> None:
+def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
             gateway, port = await bench.start_gateway()
@@ -244,6 +247,8 @@ def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(tmp_path: P
             bench.running.remove(gateway)
             await gateway.close()
             await until(lambda: not bench.node.services.exchanger.guests)
+            monkeypatch.setattr(absence, "KEPT_SECONDS", -1.0)
+            bench.node.services._messages.housekeep()
             assert not interest.subscribed()
 
     run(main())
