@@ -46,7 +46,7 @@ def scripted(
             settings={"storage.segment_bytes": 64 << 10, **(settings or {})},
         )  # fmt: skip
         cluster = Cluster(world, plan)
-        for node in (*cluster.nodes.values(), *cluster.gateways.values()):
+        for node in cluster.entrances.values():
             node.start()
         cluster._await_start()
         world.run_until(world.now + 1.0)

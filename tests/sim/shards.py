@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Container, Generator
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
 from rafter_core.features import RELEASED_LEVEL
@@ -203,7 +203,7 @@ class SimMain(Generic[Services]):
         environment: Environment,
         checks: Checks,
         faults: MessageFaults,
-        on_fatal: Callable[[Self, BaseException], None],
+        on_fatal: Callable[[Any, BaseException], None],
     ) -> None:
         self.boot = boot
         self.loop = loop

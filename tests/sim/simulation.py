@@ -238,7 +238,7 @@ class Cluster:
     def _start_nodes(self) -> None:
         """Start the cluster. It needs all its nodes, so only some runs have faults before that."""
         world, plan = self.world, self.plan
-        for node in (*self.nodes.values(), *self.gateways.values()):
+        for node in self.entrances.values():
             world.after(world.draw.uniform(0.0, 0.5), node.start)
         if plan.has_migrations or plan.is_calm or plan.has_readers:
             self._await_start()
