@@ -40,7 +40,7 @@ class AbsentGuests:
     def link_changed(self, peer: Peer, is_up: bool) -> None:
         """Follow `Inlets.link_changed`. Precedes the announcement to that shard."""
         guests = self._peers.guests
-        if is_up and self._peers.is_remote(peer) and self._awaited_until_seconds == inf:
+        if is_up and self._awaited_until_seconds == inf:
             self._awaited_until_seconds = self._now_seconds() + WAIT_SECONDS
         if peer[0] not in guests:
             subscribed = [node for node, _ in self._others.subscribed() if node in guests]

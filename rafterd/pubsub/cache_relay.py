@@ -6,7 +6,7 @@ middle of the three stages that `rafterd.pubsub.caches` describes.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import count
 from typing import Final
@@ -52,6 +52,10 @@ class CacheRelay:
         self._sources: dict[int, Subscription] = {}  # by group
         self._tokens = count(1)
         self._renew_at_seconds = 0.0
+
+    def sources(self) -> Mapping[int, Subscription]:
+        """Return the last confirmation of each group's leader."""
+        return self._sources
 
     def follow(self, peer: Peer, groups: list[int]) -> None:
         """Begin or extend the subscription of a shard of this node."""

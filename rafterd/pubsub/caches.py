@@ -10,6 +10,8 @@ or no renewal for `LEASE_SECONDS`, invalidates all keys.
 
 The shard that sent a write also gets a copy of its changes with the reply, so that a client does
 not read its own old value from its cache. Both copies have one mark, and only the first counts.
+
+A guest is its own relay, and gets only the keys that it tracks: see `rafterd.pubsub.guest_keys`.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.counters import Condition, GroupCounter, GroupState
 from rafterd.multiraft.shared import SharedState
 from rafterd.pubsub.cache_relay import IDLE_SECONDS, RENEWAL_SECONDS, CacheRelay, Subscription
+from rafterd.pubsub.guest_keys import KeyFilter, WantedKeys
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
 from rafterd.pubsub.summaries import Summaries
@@ -44,13 +47,17 @@ _BYTES_PER_ITEM_MAX: Final = 1 << 20
 class _Subscribers(CacheOwners):
     """The shards that have subscribed at one replica."""
 
-    __slots__ = ("_origins", "_send", "by_peer")
+    __slots__ = ("_filter", "_origins", "_send", "by_peer", "nodes")
 
     def __init__(
         self,
         send: Callable[[Peer, Iterable[Peer], list[bytes] | None, bytes], bool],
         origins: Callable[[], Iterable[Peer]],
+        key_filter: KeyFilter,
     ) -> None:
+        self._filter = key_filter
+        self.nodes: dict[Peer, None] = {}
+        """Includes all subscribers but guests."""
         self._origins = origins
         self._send = send
         self.by_peer: dict[Peer, Subscription] = {}
@@ -62,9 +69,13 @@ class _Subscribers(CacheOwners):
             page = keys and keys[first : first + _KEYS_PER_ITEM_MAX]
             if page and sum(map(len, page)) > _BYTES_PER_ITEM_MAX:
                 page = None
-            for peer in [*self.by_peer]:
-                if not self._send(peer, origins, page, writer):
+            for peer in [*(self.by_peer if page is None else self.nodes)]:
+                if peer in self.by_peer and not self._send(peer, origins, page, writer):
                     self.by_peer.pop(peer, None)
+            if page and self._filter.guests:
+                for peer, share in self._filter.shares(page).items():
+                    if peer in self.by_peer and not self._send(peer, origins, share, writer):
+                        del self.by_peer[peer]
 
 
 def _are_keys(keys: object) -> TypeGuard[list[bytes] | None]:
@@ -102,6 +113,15 @@ class Invalidations:
             table=table,
             now_seconds=now_seconds,
         )
+        self._filter = KeyFilter()
+        self._wanted: WantedKeys | None = None
+        if peers.is_guest:
+            self._wanted = WantedKeys(
+                tracked_keys=self.tracked_keys,
+                peers=peers,
+                sources=self._relay.sources,
+                table=table,
+            )
         self._subscribers: dict[int, _Subscribers] = {}
         self._last_token = 0
         self._installed = 0
@@ -118,13 +138,15 @@ class Invalidations:
 
         `origins` returns the shards that wait for replies from the entry that is being applied.
         """
-        subscribers = self._subscribers[group] = _Subscribers(self._send_changes, origins)
-        return subscribers
+        self._subscribers[group] = _Subscribers(self._send_changes, origins, self._filter)
+        return self._subscribers[group]
 
     def receive(self, peer: Peer, item: object) -> None:
         """Handle an item of another shard, or of this one. Raises PayloadError."""
         match item:
             case [Item.FORGET, keys, bytes(writer)] if _are_keys(keys):
+                if self._wanted is not None and keys:
+                    self._wanted.arrived(peer, keys)
                 self._relay.changed(keys, writer)
             case [Item.FORGET, keys, bytes(writer), bytes(mark)] if _are_keys(keys):
                 self._relay.changed(keys, writer, mark)
@@ -134,6 +156,8 @@ class Invalidations:
                 self._answer(peer, group, epoch, sent_ms)
             case [Item.RENEWED, int(group), int(token), int(sent_ms)]:
                 self._relay.renewed(group, Subscription(peer, token, sent_ms / 1000))
+                if self._wanted is not None:
+                    self._wanted.tell_prefixes()
             case [Item.FOLLOW, list(groups)] if peer[0] == self._place[0] and all(
                 type(group) is int for group in groups
             ):
@@ -141,12 +165,25 @@ class Invalidations:
             case [Item.LEASE, int(group), int(token), int(epoch), int(sent_ms)]:
                 self._renewed(group, epoch, Subscription(peer, token, sent_ms / 1000))
             case _:
+                self._receive_wishes(peer, item)
+
+    def _receive_wishes(self, peer: Peer, item: object) -> None:
+        match item:
+            case [Item.BUCKETS, int(is_wanted), list(buckets)]:
+                self._filter.change_buckets(peer, buckets, is_wanted=bool(is_wanted))
+            case [Item.PREFIXES, list(prefixes)] if all(type(each) is bytes for each in prefixes):
+                self._filter.set_prefixes(peer, prefixes)
+            case _:
                 raise PayloadError("not a Pub/Sub message")
 
     def link_lost(self, peer: Peer) -> None:
         """End the subscriptions with a shard, in both directions."""
         for subscribers in self._subscribers.values():
             subscribers.by_peer.pop(peer, None)
+            subscribers.nodes.pop(peer, None)
+        self._filter.link_lost(peer)
+        if self._wanted is not None:
+            self._wanted.link_lost(peer)
         self._relay.link_lost(peer)
         self._drop_sources([group for group, each in self._sources.items() if each.peer == peer])
 
@@ -157,6 +194,8 @@ class Invalidations:
         self._relay.tick()
         if not self.tracked_keys.has_clients and not self._waiting:
             return
+        if self._wanted is not None:
+            self._wanted.tick()
         self._renew()
         if now_seconds >= self._flush_at_seconds and not self._is_current():
             self._flush()
@@ -165,6 +204,8 @@ class Invalidations:
 
     def housekeep(self) -> None:
         """Drop the subscriptions that are no longer renewed. Call it once a second."""
+        if self._wanted is not None:
+            self._wanted.housekeep()
         oldest_seconds = self._now_seconds() - IDLE_SECONDS
         for subscribers in self._subscribers.values():
             for each in [*subscribers.by_peer.values()]:
@@ -204,6 +245,8 @@ class Invalidations:
         if subscription is None:
             self._last_token += 1
             subscription = subscribers.by_peer[peer] = Subscription(peer, self._last_token, 0)
+            if peer[0] not in self._peers.guests:
+                subscribers.nodes[peer] = None
         subscription.renewed_seconds = self._now_seconds()
         self._send(peer, [Item.RENEWED, group, subscription.token, sent_ms])
 

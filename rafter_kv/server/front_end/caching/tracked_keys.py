@@ -70,6 +70,8 @@ class TrackedKeys:
         "size_bytes",
         "subscribe",
         "want_all_keys",
+        "want_keys",
+        "want_prefixes",
     )
 
     def __init__(self, on_count: Callable[[int], None]) -> None:
@@ -87,6 +89,10 @@ class TrackedKeys:
         """Called with 1 when a key becomes tracked, and with -1 when that ends."""
         self.want_all_keys: Callable[[bool], None] | None = None
         """Is told whether `changed` needs the untracked keys too."""
+        self.want_keys: Callable[[Sequence[bytes]], None] | None = None
+        """Is told the keys of each read, tracked already or not. It may call `flushed`."""
+        self.want_prefixes: Callable[[Sequence[bytes]], None] | None = None
+        """Is told what is added to `wanted_prefixes`. It may call `flushed`."""
         self._wants_all_sweeps = 0
         self._by_key: OrderedDict[bytes, dict[_Cache, None]] = OrderedDict()
         self._caches: dict[int, _Cache] = {}
@@ -108,6 +114,14 @@ class TrackedKeys:
         """The number of tracked keys."""
         return len(self._by_key)
 
+    def wanted_prefixes(self) -> list[bytes]:
+        """Return the prefixes of the untracked keys that `changed` needs."""
+        prefixes = [b""] if self._open_reads else []
+        for client in self._broadcast.values():
+            if client.tracking is not None:
+                prefixes += client.tracking.prefixes or [b""]
+        return prefixes
+
     def begin(self, client_id: int, client: Subscriber, tracking: ClientTracking) -> None:
         """Turn tracking on for a client, or replace its options."""
         _leave_redirect(client)
@@ -119,6 +133,8 @@ class TrackedKeys:
         if tracking.is_broadcast:
             self._broadcast[client_id] = client
             self._want_all()
+            if self.want_prefixes is not None:
+                self.want_prefixes(tracking.prefixes or [b""])
         self._on_count(len(self._caches))
 
     def end(self, client_id: int, client: Subscriber) -> None:
@@ -192,10 +208,12 @@ class TrackedKeys:
 
     def remember(self, client_id: int, keys: Sequence[bytes] | None) -> None:
         """Track keys before they are read. None stands for too many."""
-        cache, by_key = self._caches[client_id], self._by_key
         if keys is None or len(keys) > READ_KEYS_MAX:
-            _send(cache.client, None)
+            _send(self._caches[client_id].client, None)
             return
+        if self.want_keys is not None:
+            self.want_keys(keys)
+        cache, by_key = self._caches[client_id], self._by_key
         for key in keys:
             if key in cache.keys:
                 continue
@@ -212,6 +230,8 @@ class TrackedKeys:
         """Record changes until `end_read`, for a read whose keys or time are not known yet."""
         self._open_reads[client_id] = self._changes
         self._want_all()
+        if self.want_prefixes is not None:
+            self.want_prefixes([b""])
 
     def end_read(self, client_id: int, keys: Sequence[bytes] | None) -> None:
         """Track the keys that were read, and invalidate those that have changed meanwhile."""
