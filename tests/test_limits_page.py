@@ -31,6 +31,7 @@ from rafter_kv.server.transactions import coordinator, cross_group, outcomes, wa
 from rafter_kv.tools.archive import archive_table
 from rafter_kv.tools.backup import backup_settings, s3_bucket
 from rafter_transport.express.limits import ExpressLimits
+from rafter_transport.limits import GUEST_BACKLOG_BYTES
 from rafterd import rpc
 from rafterd.config.schema import Config
 from rafterd.kv_service.router import lanes
@@ -119,6 +120,8 @@ SOURCE: dict[str, list[float]] = {
     "Subscriptions": [CLIENT.subscriptions_max] if CLIENT.subscriptions_max else [],
     "Messages queued": [publications.PENDING_BYTES_MAX],
     "Messages of other shards": [message_hub.BYTES_MAX],
+    "Messages of a gateway": [publications.PENDING_BYTES_MAX],
+    "Data that a shard holds": [GUEST_BACKLOG_BYTES],
     "`PUBSUB`": [rpc.REQUESTS_MAX],
     "Tracked keys per node": [CLIENT.tracked_keys_max],
     "Tracked keys per command": [tracked_keys.READ_KEYS_MAX],

@@ -252,3 +252,16 @@ def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(
             assert not interest.subscribed()
 
     run(main())
+
+
+def test_messages_and_queries_pass_from_one_gateway_to_another(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            subscriber, publisher = await bench.gateway_client(), await bench.gateway_client()
+            await subscriber.call("SUBSCRIBE news")
+            await publisher.call("PUBLISH news hello")
+            assert await subscriber.read() == [b"message", b"news", b"hello"]
+            assert await publisher.call("PUBSUB NUMSUB news") == [b"news", 1]
+            assert await bench.admin.call("PUBSUB CHANNELS") == [b"news"]
+
+    run(main())
