@@ -91,7 +91,7 @@ def read_holding(group: Salvaged, founding: SlotTable, level: int, files: FileSy
             "rafterd that wrote it, or see rafterd wal skip"
         ) from error
     finally:
-        machine.close()
+        machine.discard()
 
 
 def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable, level: int) -> Holding:
