@@ -73,8 +73,11 @@ def test_a_batch_above_the_bytes_of_an_entry_is_proposed_alone() -> None:
     bench = Bench().lead()
     bench.put("large", [[b"SET", b"k", b"v" * (ENTRY_BYTES_MAX + 1)]], [0])
     bench.submit("small", "SET l 1", origin=B)
-    bench.turn()
-    assert bench.entry_sizes() == [1, 1]
+    for _ in range(3):  # its chunks come first
+        bench.turn()
+        bench.acknowledge()
+    assert [name for name, _, results in bench.taken() if results] == ["large", "small"]
+    assert {*bench.entry_sizes()} == {1}
 
 
 @pytest.mark.parametrize(
