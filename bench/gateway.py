@@ -20,6 +20,7 @@ import uvloop
 
 from bench.figures import Figure, show
 from bench.idle import usage_of
+from rafterd.shard.gateway.services import GatewayServices
 from rafterd.supervisor.node import raise_descriptor_limit
 from tests.cluster.gateways import running_gateway
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
@@ -90,7 +91,7 @@ async def idle_percent(cluster: Cluster, count: int) -> float:
     async with contextlib.AsyncExitStack() as stack:
         admin = Connection(*await asyncio.open_connection(HOST, cluster[1].client_port))
         stack.callback(admin.writer.close)
-        gateways, failures = [], list[BaseException]()
+        gateways, failures = list[GatewayServices](), list[BaseException]()
 
         async def run(seconds: int) -> None:
             for tick in range(seconds * TICKS_PER_SECOND):

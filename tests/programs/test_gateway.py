@@ -35,9 +35,9 @@ def test_no_job_fails_repeats_or_vanishes_in_leader_failures_and_a_rolling_resta
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(running_cluster(tmp_path, groups=1))
         urls = []
-        for side in ("producers", "consumers"):
-            (tmp_path / side).mkdir()
-            gateway = stack.enter_context(running_gateway(cluster, tmp_path / side))
+        for name in ("producers", "consumers"):
+            (tmp_path / name).mkdir()
+            gateway = stack.enter_context(running_gateway(cluster, tmp_path / name))
             gateway.wait_ready()
             urls.append(url_of(gateway))
         for name, lines in PAIRS.items():

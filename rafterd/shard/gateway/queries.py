@@ -23,7 +23,7 @@ INFO_SECONDS: Final = 0.1
 """So long the fields of a node are current. Its counters are as old."""
 INFO_WAIT_SECONDS: Final = 1.0
 _ANY_NODE: Final = "any"
-_TOO_MANY: Final = "-BUSY Too many requests of this kind are waiting; nothing was executed"
+_TOO_MANY: Final = "-BUSY Too many administrative requests in flight; retry later"
 _NO_ANSWER: Final = "-TIMEOUT No node has answered in time: the outcome is unknown"
 
 

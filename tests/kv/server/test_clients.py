@@ -46,7 +46,7 @@ def test_redis_py_works(server: FakeServer, protocol: int) -> None:
         assert client.execute_command("CONFIG RESETSTAT")
         assert server.front_end.statistics_resets == 1
         with pytest.raises(redis.ResponseError, match="CONFIG SET failed"):
-            client.config_set("maxmemory", 1)
+            client.config_set("databases", 1)
         client.set("s", "x")
         with pytest.raises(redis.ResponseError, match="value is not an integer"):
             client.incr("s")

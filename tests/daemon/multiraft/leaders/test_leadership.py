@@ -135,8 +135,8 @@ def test_a_node_that_still_applies_its_log_is_unwilling_to_lead(tmp_path: Path) 
 
     async def main() -> None:
         async with leading(tmp_path) as (services, second, _):
+            await until(services.is_replayed)
             services.housekeep()
-            assert services.is_replayed()
             services.host.groups._replay_targets[1] = 2
             services.housekeep()
             await second.recorder.until(

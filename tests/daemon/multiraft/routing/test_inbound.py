@@ -72,7 +72,7 @@ def test_a_long_request_arrives_as_it_was_sent(
     assert request.batch.commands == commands
 
 
-@pytest.mark.parametrize("wrong", [GET, (b"SET", b"k"), (), (b"SET", b"k", 7)])
+@pytest.mark.parametrize("wrong", [(b"SRANDMEMBER", b"k"), (b"SET", b"k"), (), (b"SET", b"k", 7)])
 def test_a_long_request_that_is_malformed_reaches_no_group(
     wrong: Any, caplog: pytest.LogCaptureFixture
 ) -> None:

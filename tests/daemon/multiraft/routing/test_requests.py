@@ -96,7 +96,7 @@ def test_a_request_with_one_field_replaced_is_decoded_or_refused(field: int, val
 @pytest.mark.parametrize(
     ("writes", "positions", "reads"),
     [
-        ([[b"GET", b"k"]], None, []),  # a read among the writes
+        ([[b"SRANDMEMBER", b"k"]], None, []),  # a read that cannot be logged, among the writes
         ([], [], [[b"SET", b"k", b"v"]]),  # a write among the reads
         ([], None, []),  # no command
         ([], [], []),

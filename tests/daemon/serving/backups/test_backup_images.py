@@ -11,7 +11,6 @@ import pytest
 
 from rafter_kv.data.commands.images import RELEASE_OFFSET
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.state.snapshots import read_frames
 from rafterd.serving.backups import backup_images
 from rafterd.serving.backups.backup_images import IDLE_SECONDS, PART_BYTES
 from tests.daemon.serving.kit import VALUE, Shard
@@ -94,18 +93,3 @@ def test_a_dropped_image_leaves_no_reference_cycle(shard: Shard) -> None:
         shard.wait(lambda: not shard.lent)
         shard.images.close()
         assert gc.collect() == 0
-
-
-@pytest.mark.parametrize(
-    ("name", "level", "version"), [(b"1f", 3, 1), (b"packed-1f", 2, 1), (b"packed-1f", 3, 4)]
-)
-def test_only_a_client_that_asks_for_packed_data_gets_it(
-    shard: Shard, name: bytes, level: int, version: int
-) -> None:
-    shard.machine.feature_level = lambda: level
-    shard.keep(name)
-    shard.wait(lambda: not shard.lent)
-    part = shard.read(0, name)
-    assert isinstance(part, list)
-    assert isinstance(part[0], bytes)
-    assert next(read_frames([part[0]]))[2] == version

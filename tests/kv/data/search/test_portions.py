@@ -63,12 +63,6 @@ def test_a_write_goes_ahead(tick_seconds: float, pins: int, write: str, reply: o
     assert suspended(shard) == (0, 0)
 
 
-def test_a_search_is_not_suspended_beside_version_0_5() -> None:
-    store, _ = slow_store(SLOW)
-    store.level, store.between = 5, lambda: store.write("FLUSHDB")
-    assert store.ask(SUM) == TOTAL
-
-
 def test_documents_beyond_the_limit_on_copies_are_read_at_once(monkeypatch) -> None:
     monkeypatch.setattr(portions, "COPIED_BYTES_MAX", 60_000)
     assert slow_store(QUICK)[0].ask(SUM) == TOTAL

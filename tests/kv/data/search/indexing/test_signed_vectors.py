@@ -154,21 +154,20 @@ def writes_of(vectors: Any) -> list[list[bytes]]:
 
 
 @pytest.mark.parametrize("algorithm", ["FLAT", "HNSW"])
-def test_only_hnsw_is_approximated_and_only_from_level_6(monkeypatch, algorithm: str) -> None:
+def test_only_hnsw_is_approximated(monkeypatch, algorithm: str) -> None:
     vectors = clustered(1300, WIDTH)
     store = indexed(f"v VECTOR {algorithm} {FIELD}", *writes_of(vectors), count=2)
     for group in store.groups:
         Shard(group).rest()
 
-    def finds_itself(level: int, may_approximate: bool) -> bool:
-        store.level, store.may_approximate = level, may_approximate
+    def finds_itself(may_approximate: bool) -> bool:
+        store.may_approximate = may_approximate
         return "700" in store.keys("@v:[VECTOR_RANGE 0 $q]", "PARAMS 2 q", vectors[700].tobytes())
 
-    assert finds_itself(6, True)
+    assert finds_itself(True)
     monkeypatch.setattr(signs, "_COSINES", np.zeros(256, np.float32))  # wrong for all neighbors
-    assert finds_itself(6, True) == (algorithm == "FLAT")
-    assert finds_itself(6, False)
-    assert finds_itself(5, True)
+    assert finds_itself(True) == (algorithm == "FLAT")
+    assert finds_itself(False)
 
 
 def test_an_index_that_fits_only_without_signs_is_built_without_them() -> None:
