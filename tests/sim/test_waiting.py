@@ -76,6 +76,19 @@ def test_a_transaction_that_its_client_has_left_is_dropped_wherever_it_waits(bus
         assert ask(cluster, 1, "EXISTS {a}n {b}n") == ["0"]
 
 
+@pytest.mark.parametrize("taken", [b"{b}taken", b"{a}taken"], ids=["one group", "two groups"])
+def test_a_blocked_client_that_has_left_moves_no_element(taken):
+    with scripted(nodes=1, groups=2) as cluster:
+        ask(cluster, 1, "RPUSH {b}jobs first second")
+        owner = begin(cluster, LONG["write"])
+        leaving = Application(cluster, "leaving", PATIENCE_SECONDS)
+        leaving.send([(b"BLMOVE", b"{b}jobs", taken, b"LEFT", b"LEFT", b"1")])
+        assert leaving.finish() == {GAVE_UP: 1}
+        owner.finish()
+        let_pass(cluster, 1.0)
+        assert ask(cluster, 1, "LLEN {b}jobs") == ["2"]
+
+
 def test_a_pipeline_is_dropped_although_its_paused_socket_reports_no_close():
     with scripted(nodes=1) as cluster:
         owner = begin(cluster, LONG["write"])
