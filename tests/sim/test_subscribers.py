@@ -5,6 +5,7 @@ import contextlib
 
 import pytest
 
+from tests.sim.load import charge_for_scripts, make_long
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, bring_back, let_pass, repeat, scripted, send
 
@@ -18,6 +19,7 @@ class Subscriber:
         self._received, self.is_closed = bytearray(), False
         cluster._make_loop("of a subscriber").create_task(self._listen(cluster, node, line))
         let_pass(cluster, 0.1)
+        cluster.world.wait(2.0, lambda: b"subscribe" in self._received)
         assert b"subscribe" in self._received
 
     async def _listen(self, cluster, node, line):
@@ -88,6 +90,37 @@ def test_subscribers_stay_through_handovers_under_load(line, nodes):
             let_pass(cluster, 1.3)
         count = int(ask(cluster, 1, "GET count")[0])
         assert {(each.heard, each.is_closed) for each in subscribers} == {(count, False)}
+
+
+def begin_long_write(cluster, monkeypatch, node):
+    charge_for_scripts(monkeypatch)
+    make_long(monkeypatch, b"ZUNIONSTORE", 7.0)
+    send(cluster, node, "ZUNIONSTORE all 1 part")
+    let_pass(cluster, 0.3)
+
+
+def test_subscribers_stay_through_a_handover_during_a_long_write(monkeypatch):
+    with scripted() as cluster:
+        _, near, far = roles(cluster)
+        ask(cluster, near, EVENTS, "ZADD part 1 a")
+        subscriber = Subscriber(cluster, far, "PSUBSCRIBE __keyevent@*")
+        begin_long_write(cluster, monkeypatch, near)
+        assert ask(cluster, near, f"RAFTER.LEAD 1 {near}") == ["OK"]
+        let_pass(cluster, 9.0)
+        assert (subscriber.heard, subscriber.is_closed) == (1, False)
+
+
+def test_who_subscribes_during_a_long_write_whose_leader_has_died_is_disconnected(monkeypatch):
+    with scripted() as cluster:
+        leader, near, far = roles(cluster)
+        ask(cluster, near, EVENTS, "ZADD part 1 a")
+        begin_long_write(cluster, monkeypatch, near)
+        cluster.nodes[leader].kill()
+        let_pass(cluster, 1.0)
+        subscriber = Subscriber(cluster, far, "PSUBSCRIBE __keyevent@*")
+        let_pass(cluster, 9.0)
+        assert ask(cluster, far, "EXISTS all") == ["1"]
+        assert (subscriber.heard, subscriber.is_closed) == (0, True)
 
 
 def test_subscribers_stay_when_a_busy_leader_is_stopped():
