@@ -186,6 +186,15 @@ def test_a_lost_gateway_delays_changes_of_users_once(fault: str) -> None:
             assert ask(cluster, OTHER, f"AUTH {name} secret") == ["OK"]
 
 
+def test_a_gateway_that_reaches_only_some_nodes_refuses_a_deleted_user() -> None:
+    with scripted(gateways=1) as cluster:
+        assert ask(cluster, 1, "ACL SETUSER app on >secret") == ["OK"]
+        leader, _ = cluster.nodes[1].shards[0].boot.shared.newest_route(0)
+        cluster.faults._separate([cluster.gateways[GATEWAY].host], [cluster.nodes[leader].host])
+        assert ask(cluster, leader, "ACL DELUSER app") == ["1"]
+        assert "WRONGPASS" in ask(cluster, GATEWAY, "AUTH app secret")[0]
+
+
 def test_a_gateway_whose_id_was_taken_while_it_stood_still_gets_another(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
