@@ -3,9 +3,9 @@
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from rafter_kv.results import CommandError, Result
+from rafter_kv.results import OK, CommandError, Result
 from rafter_kv.server.front_end.acl.cluster_settings import EditUnfinished, Finish
 from rafterd.cluster_map.requests import TOO_MANY, UNKNOWN_OUTCOME
 from rafterd.cluster_map.settings_changes import (
@@ -28,16 +28,26 @@ Edit = Callable[[], tuple[bytes, Result]]
 Raises CommandError or EditUnfinished."""
 
 
+class Once(NamedTuple):
+    """Identifies a change that several nodes are asked to commit."""
+
+    token: int
+    version: int
+    """A version of the settings from before the first attempt."""
+
+
 @dataclass(slots=True)
 class _Change:
     edit: Edit
     finish: Finish
     token: int
     deadline_seconds: float
+    once: Once | None
     command: ChangeSettings | None = None
-    reply: Result = None
+    reply: Result = OK
     resend_seconds: float = 0.0
-    is_committed: bool = False
+    committed_version: int = 0
+    """A version that has the change; 0 until there is one."""
 
 
 @dataclass(eq=False, repr=False, kw_only=True)
@@ -63,7 +73,7 @@ class SettingsWriter:
         """Whether no change is in progress."""
         return not self._changes
 
-    def submit(self, edit: Edit, finish: Finish) -> None:
+    def submit(self, edit: Edit, finish: Finish, once: Once | None = None) -> None:
         """Queue a change. `finish` is called later, with the reply."""
         if len(self._changes) >= CHANGES_MAX:
             self.call_later(0.0, finish, TOO_MANY)
@@ -71,7 +81,8 @@ class SettingsWriter:
         if not self._changes:
             self.call_later(0.0, self._poll)
         deadline_seconds = self.now_seconds() + COMMIT_SECONDS
-        self._changes.append(_Change(edit, finish, self.random_bits(63), deadline_seconds))
+        token = self.random_bits(63) if once is None else once.token
+        self._changes.append(_Change(edit, finish, token, deadline_seconds, once))
 
     def close(self) -> None:
         """Drop all changes without a reply."""
@@ -102,13 +113,15 @@ class SettingsWriter:
     def _advance(self, change: _Change) -> bool:
         """Take the next step; return whether the change is complete. Raises CommandError."""
         settings, now_seconds, command = self.current(), self.now_seconds(), change.command
-        if not change.is_committed and settings is not None and change.token in settings.tokens:
+        if not change.committed_version and settings and change.token in settings.tokens:
             self._renew_deadlines()
-            change.is_committed, change.deadline_seconds = True, now_seconds + SPREAD_SECONDS
+            change.committed_version = settings.version
+            change.deadline_seconds = now_seconds + SPREAD_SECONDS
         is_late = now_seconds >= change.deadline_seconds
-        if change.is_committed and command is not None:
-            return is_late or self.is_applied(command.version + 1)
-        if is_late or (settings and command and settings.version > command.version + TOKENS_MAX):
+        if change.committed_version:
+            return is_late or self.is_applied(change.committed_version)
+        sent = change.once or command
+        if is_late or (settings and sent and settings.version > sent.version + TOKENS_MAX):
             raise CommandError(UNKNOWN_OUTCOME)
         if settings is None:
             return False

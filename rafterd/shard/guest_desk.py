@@ -11,11 +11,13 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from rafter_kv.results import OK, Result
+from rafter_kv.results import OK, CommandError, Result
+from rafter_kv.server.commands.configuration import parse_parameters
 from rafter_transport.addresses import format_address
-from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.payload import Channel
 from rafterd.cluster_settings.files import Lines
 from rafterd.cluster_settings.service import ShardSettings
+from rafterd.cluster_settings.writer import Once
 from rafterd.config.parameters import PARSERS
 from rafterd.counters import Counter, ShardState
 from rafterd.kv_service.kv_host import KvHost
@@ -55,6 +57,9 @@ class Configure(GuestQuery, tag="guest-configures"):
     """Asks for the reply to CONFIG SET. A value of None restores the configured one."""
 
     values: list[tuple[str, str | None]]
+    token: Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+    """With `version`, the fields of `Once`: the gateway may ask further nodes too."""
+    version: int
 
 
 class GuestAnswer(AdminMessage, tag="guest-answer"):
@@ -132,14 +137,17 @@ class GuestDesk:
         self._answer(guest, query.number, {title: sections[title] for title in _DATA_SECTIONS})
 
     def _on_configure(self, guest: int, _shard: int, query: Configure) -> None:
-        values = dict(query.values)
-        for name, text in values.items():
-            try:
-                parse = PARSERS[name]
-                values[name] = None if text is None else parse(text.encode())
-            except (KeyError, ValueError) as error:
-                raise PayloadError(f"invalid parameter {name!r:.100}: {error}") from None
-        self._settings.change(_keep_users, values, self._answering(guest, query))
+        answer = self._answering(guest, query)
+        pairs = [
+            (name.encode(), b"default" if text is None else text.encode())
+            for name, text in query.values
+        ]
+        try:
+            values = parse_parameters(pairs, PARSERS)
+        except CommandError as error:  # a newer gateway may know more parameters
+            answer(error.line)
+        else:
+            self._settings.change(_keep_users, values, answer, Once(query.token, query.version))
 
 
 def _keep_users(_users: object) -> tuple[Lines, Result]:

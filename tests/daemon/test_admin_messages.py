@@ -111,8 +111,8 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
     (AskInfo(number=2), "92aa67756573742d696e666f02"),
     (AskStatus(number=3), "92ac67756573742d73746174757303"),
     (
-        Configure(number=4, values=[("timeout", "5")]),
-        "93b067756573742d636f6e66696775726573049192a774696d656f7574a135",
+        Configure(number=4, values=[("timeout", "5")], token=6, version=7),
+        "95b067756573742d636f6e66696775726573049192a774696d656f7574a1350607",
     ),
     (GuestAnswer(number=5, packed=b"ok"), "93ac67756573742d616e7377657205c4026f6b"),
 ]

@@ -110,6 +110,18 @@ def test_a_gateway_waits_for_a_cluster_that_is_away() -> None:
         assert ask(cluster, OTHER, "GET pair") == ["4"]
 
 
+def test_a_node_that_thaws_does_not_repeat_a_config_set_that_another_has_executed() -> None:
+    with scripted(gateways=1) as cluster:
+        shard = cluster.gateways[GATEWAY].shard
+        assert shard is not None
+        thaw = strike(cluster.nodes[shard.services._queries._nodes[0]], "freeze")
+        for value in (500, 700):
+            assert ask(cluster, GATEWAY, f"CONFIG SET timeout {value}") == ["OK"]
+        thaw()
+        let_pass(cluster, 3.0)
+        assert ask(cluster, GATEWAY, "CONFIG GET timeout") == ["[b'timeout', b'700']"]
+
+
 def strike_gateway(cluster: Cluster, fault: str) -> None:
     gateway = cluster.gateways[GATEWAY]
     if fault == "cut":

@@ -66,7 +66,7 @@ class GatewayServices(ClientServices[GatewayHost]):
         )
         front.clients.gateway = self._queries
         host.rounds.flush_replies = front.flush_replies
-        self._settings = GatewaySettings(host, front, self._queries, loop)
+        self._settings = GatewaySettings(host, front, self._queries, loop, environment.random_bits)
         self._sentinel = self._make_sentinel()
         self._listeners = ClientListeners(boot, front, loop, environment, self._sentinel.connect)
         self.drain = ClientDrain(boot, host, front, self._listeners)

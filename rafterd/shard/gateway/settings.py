@@ -1,7 +1,7 @@
 """The users and settings of a gateway: those of the cluster, over those in the files of a node."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -34,10 +34,12 @@ class GatewaySettings:
         front: ClientFront,
         queries: NodeQueries,
         loop: asyncio.AbstractEventLoop,
+        random_bits: Callable[[int], int],
     ) -> None:
         self._host = host
         self._queries = queries
         self._loop = loop
+        self._random_bits = random_bits
         self._in_force = SettingsInForce(front)
         self._configured = {name: front.settings[name] for name in PARSERS}
         self._applied: tuple[Settings, Lines, dict[str, str]] = NO_SETTINGS, {}, {}
@@ -77,7 +79,9 @@ class GatewaySettings:
         if changes_users:
             self._refuse(finish)
         else:
-            self._queries.request(partial(Configure, values=[*values.items()]), finish)
+            token, version = self._random_bits(63), self._applied[0].version
+            query = partial(Configure, values=[*values.items()], token=token, version=version)
+            self._queries.request(query, finish)
 
     def load(self, finish: Finish) -> None:
         """Refuse ACL LOAD."""

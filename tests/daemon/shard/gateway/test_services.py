@@ -1,15 +1,18 @@
 """What the clients of a gateway and the operator of its cluster see."""
 
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from rafter_kv.client.cluster_status import parse_status, records_of
+from rafter_kv.server.commands.configuration import IGNORED_DEFAULTS
 from rafter_kv.server.front_end.gateway import NEEDS_NODE
 from rafter_transport.payload import Channel
 from rafterd import __version__
 from rafterd.cluster_settings.writer import SPREAD_SECONDS
+from rafterd.config.parameters import PARSERS
 from rafterd.multiraft.leaders.leadership import Lead
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.pubsub import absence
@@ -168,6 +171,21 @@ def test_users_and_settings_apply_at_all_gateways_once_they_are_acknowledged(
     run(main())
 
 
+def test_a_gateway_sets_and_resets_every_parameter_that_a_node_accepts(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            client, names = await bench.gateway_client(), [*PARSERS, *IGNORED_DEFAULTS]
+            shown = await client.call("CONFIG GET", *names)
+            assert await client.call("CONFIG SET", *shown) == b"OK"
+            assert await client.call("CONFIG SET hz 20") == b"OK"
+            assert await bench.admin.call("CONFIG GET hz") == [b"hz", b"20"]
+            resets = [word for name in names for word in (name, "default")]
+            assert await client.call("CONFIG SET", *resets) == b"OK"
+            assert await bench.admin.call("CONFIG GET", *names) == shown
+
+    run(main())
+
+
 def test_changes_of_users_wait_for_a_silent_gateway_only_once(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
@@ -217,9 +235,12 @@ def test_a_node_takes_no_order_from_a_gateway(tmp_path: Path) -> None:
             Lead(1).post(gateway.exchanger, 1, 0)
             await (await bench.connect(port)).call("SET key value")
             assert not orders
-            password = Configure(1, [("requirepass", "secret")]).item()
+            replies: list[object] = []
+            password = partial(Configure, values=[("requirepass", "secret")], token=1, version=1)
+            gateway._queries.request(password, replies.append)
+            await until(lambda: replies)
+            assert "CONFIG SET failed (possibly related to argument 'requirepass')" in str(replies)
             for channel, item in (
-                (Channel.ADMIN, password),
                 (Channel.CLUSTER_MAP, ["finalize", 1]),
                 (Channel.RAFT, []),
             ):
