@@ -7,7 +7,10 @@ from contextlib import closing
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafterd.serving.front import ClientFront
+from rafterd.shard.founding import Founding
 from tests.sim.campaign import run_seed
 from tests.sim.gateways import GATEWAY, INVITED_AGAIN, SERVED, unfinished
 from tests.sim.nodes import newest_map
@@ -91,6 +94,25 @@ def test_a_gateway_follows_an_exchange_of_all_nodes_even_if_it_stood_still_meanw
         thaw_gateway(cluster)
         let_pass(cluster, 25.0)
         play_until(cluster, clients, lambda: True)
+        assert ask(cluster, GATEWAY, "INCR n") == ["1"]
+
+
+def test_a_new_cluster_invites_no_gateway_while_its_nodes_refuse_clients(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with scripted(nodes=1, gateways=1) as cluster:
+        monkeypatch.setattr(Founding, "_pods_obstacle", lambda _: "It needs all its pods")
+        let_pass(cluster, 0.2)
+        cluster.gateways[GATEWAY].restart()
+        let_pass(cluster, 2.0)
+        assert not cluster.gateways[GATEWAY].is_serving
+        for level in (FEATURE_LEVEL, 0):
+            with monkeypatch.context() as patch:
+                patch.setattr(ClientFront, "feature_level", level)
+                (reply,) = ask(cluster, 1, "RAFTER.NODE GATEWAY 1")
+            assert "CLUSTERDOWN It needs all its pods" in reply
+        monkeypatch.undo()
+        let_pass(cluster, 2.0)
         assert ask(cluster, GATEWAY, "INCR n") == ["1"]
 
 

@@ -10,9 +10,9 @@ from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
 from rafter_kv.server.commands.local_command import find_subcommand
 from rafter_kv.server.commands.table import commands_with
-from rafter_kv.server.connection.refusals import founding_refusal, refuse_forbidden
+from rafter_kv.server.connection.refusals import refuse_forbidden
 from rafter_kv.server.connection.routes import find_route
-from rafter_kv.server.front_end.level_errors import level_refusal
+from rafter_kv.server.front_end.level_errors import founding_refusal, level_refusal
 
 if TYPE_CHECKING:
     from rafter_kv.data.command_spec import CommandSpec

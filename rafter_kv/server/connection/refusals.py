@@ -15,7 +15,7 @@ from rafter_kv.server.commands.local_command import unknown_command
 from rafter_kv.server.commands.permissions import why_forbidden
 from rafter_kv.server.commands.table import commands_with
 from rafter_kv.server.connection.routes import valid_route
-from rafter_kv.server.front_end.level_errors import level_refusal
+from rafter_kv.server.front_end.level_errors import founding_refusal, level_refusal
 
 if TYPE_CHECKING:
     from rafter_kv.data.command_spec import CommandSpec
@@ -89,7 +89,8 @@ def refuse_above_level(
         if may_wait and not front_end.nodes_below(level):
             return take_from(commands, position)
         if command[0].upper() != b"MULTI":
-            commands[position] = RefusedCommand(level_refusal(command, level, front_end))
+            refusal = RefusedCommand(level_refusal(command, level, front_end))
+            commands[position] = refusal if unavailable is None else unavailable
     return []
 
 
@@ -101,11 +102,6 @@ def _why_unavailable(front_end: FrontEnd) -> RefusedCommand | None:
     if clients.founding_obstacle:
         return RefusedCommand(founding_refusal(front_end))
     return _NO_USERS if clients.awaits_users else None
-
-
-def founding_refusal(front_end: FrontEnd) -> str:
-    """Return the error that says what a new cluster waits for."""
-    return f"-CLUSTERDOWN {front_end.clients.founding_obstacle}; nothing was executed"
 
 
 def take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:

@@ -1,4 +1,4 @@
-"""The errors for what needs a higher feature level than the cluster has."""
+"""The errors for what needs a higher feature level than the cluster has, or a complete cluster."""
 
 from __future__ import annotations
 
@@ -21,3 +21,8 @@ def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
         f"-ERR '{command[0].decode().lower()}' needs feature level {level}, the cluster is at "
         f"{front_end.feature_level}: {level_advice(front_end)}, see rafter-cli status"
     )
+
+
+def founding_refusal(front_end: FrontEnd) -> str:
+    """Return the error that says what a new cluster waits for."""
+    return f"-CLUSTERDOWN {front_end.clients.founding_obstacle}; nothing was executed"
