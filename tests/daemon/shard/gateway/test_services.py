@@ -67,6 +67,16 @@ def test_a_cache_behind_a_gateway_is_invalidated_by_a_write_at_a_node(tmp_path: 
     run(main())
 
 
+def test_a_second_gateway_cannot_share_the_port_of_the_first(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            first, _ = await bench.start_gateway()
+            with pytest.raises(OSError, match="in use"):
+                await bench.start_gateway(client__listen=first._config.client.listen)
+
+    run(main())
+
+
 def test_discovery_names_only_the_gateway(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
