@@ -3,8 +3,7 @@
 The host gives such a replica a *handicap* above 0, as the server does while search indexes are
 missing. Unlike unwillingness, it only counts against replicas with a lower one.
 
-A replica's lag (see `apply_lag`) travels in the high bits of its handicap. So version 0.6, which
-only compares the numbers, does not transfer leadership to a replica that lags either.
+A replica's lag (see `apply_lag`) travels in the high bits of its handicap.
 """
 
 from collections.abc import Callable, Mapping
@@ -37,7 +36,6 @@ class Handicaps:
         self._shard_counts = shard_counts
         self._now_seconds = now_seconds
         self._reported: dict[tuple[int, int], tuple[float, dict[int, int]]] = {}
-        self._shard_lags: dict[tuple[int, int], tuple[float, int]] = {}
         self._had_any = False
 
     def message(self) -> Handicapped | None:
@@ -51,23 +49,7 @@ class Handicaps:
 
     def receive(self, node: int, shard: int, message: Handicapped) -> None:
         """Replace the report of a peer."""
-        groups = dict(message.groups)
-        self._reported[node, shard] = self._now_seconds() + VALID_SECONDS, groups
-        if max(groups.values(), default=0) >= LAG_UNIT:
-            self._shard_lags.pop((node, shard), None)
-
-    def receive_shard_lag(self, node: int, shard: int, seconds: int) -> None:
-        """Assume a lag for all groups of a peer, unless it goes on to name those that lag.
-
-        Versions up to 0.6 never do. They report a second for any backlog, however young, and no
-        more while their applied index stands still. So consecutive reports count too.
-        """
-        if seconds > 0:
-            _, before = self._shard_lags.get((node, shard), (0.0, -1))
-            lag = max(seconds - 1, before + 1)
-            self._shard_lags[node, shard] = self._now_seconds() + VALID_SECONDS, lag
-        else:
-            self._shard_lags.pop((node, shard), None)
+        self._reported[node, shard] = self._now_seconds() + VALID_SECONDS, dict(message.groups)
 
     def excess(self, node: int, group: int) -> int:
         """Return by how much the handicap of another node exceeds that of this one, lag aside."""
@@ -75,9 +57,6 @@ class Handicaps:
 
     def lag(self, node: int, group: int) -> int:
         """Return the lag of another node's replica, in seconds."""
-        until_seconds, seconds = self._shard_lags.get(self._peer(node, group), (0.0, 0))
-        if until_seconds > self._now_seconds():
-            return seconds
         return self._handicap(node, group) // LAG_UNIT
 
     def is_behind(self, node: int, group: int) -> bool:

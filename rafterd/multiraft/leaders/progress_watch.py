@@ -72,7 +72,6 @@ class ProgressWatch:
 
     def _on_report(self, node: int, shard: int, report: DelayReport) -> None:
         self._reports[node, shard] = self._checks, Delays(report.sync_ms, report.apply_ms)
-        self.handicaps.receive_shard_lag(node, shard, report.apply_ms // 1000)
 
     def check(self, now_seconds: float, is_replayed: bool) -> None:
         """Take a measurement and update the condition. Call it once a second."""

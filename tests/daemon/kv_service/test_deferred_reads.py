@@ -142,17 +142,6 @@ def test_the_reads_of_a_closed_connection_are_dropped_and_its_writes_are_not(ben
     assert bench.router.is_idle
 
 
-def test_a_read_that_an_older_leader_has_dropped_is_repeated_unless_a_write_follows(bench):
-    dropped = "-OOM the clients of this node hold too much memory; try again"
-    read = bench.submit("GET small", connection=Client())
-    mixed = bench.submit("GET small", "DEL small", connection=Client())
-    bench.reply(bench.round()[0].request, results=[dropped, dropped, 1])
-    assert bench.round() == []
-    bench.reply(bench.tick(0.1)[0].request, results=[dropped])
-    assert serve(bench, 0.1) == ["GET small"]
-    assert (read.replies, mixed.replies) == ([b"v"], [dropped, 1])
-
-
 @pytest.mark.parametrize("limit", [[-1, 1, []], [1, "1", []], [1, 1, 0], [1, 1, [None]]])
 def test_a_malformed_limit_is_refused(bench, limit):
     bench.send("GET large", connection=Client())

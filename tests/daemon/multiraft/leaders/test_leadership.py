@@ -196,17 +196,11 @@ def test_after_a_failed_transfer_to_the_preferred_leader_there_is_a_pause(
     run(main())
 
 
-def test_the_lag_of_a_shard_counts_for_all_its_groups_unless_it_names_them(tmp_path: Path) -> None:
-    """Version 0.6 reports only the former."""
-
+def test_a_node_that_lags_in_a_group_is_not_its_successor(tmp_path: Path) -> None:
     async def main() -> None:
         async with leading(tmp_path) as (services, _, _):
             host, replica = services.host, services.engine.replicas[1]
             for items, successor in (
-                ([["delays", 1, 1000]], 2),
-                ([["delays", 1, 1000]], 3),
-                ([["delays", 1, 0]], 2),
-                ([["delays", 1, 5000]], 3),
                 ([["delays", 1, 5000], ["handicapped", 1, [[0, 5 << 32]]]], 2),
                 ([["delays", 1, 0], ["handicapped", 1, [[1, 5 << 32]]]], 3),
             ):
