@@ -153,7 +153,10 @@ class _Attempt:
     async def shake_hands(self, hello: Hello) -> Hello:
         """Send our hello and return the peer's answer, which is not checked yet."""
         self.link.send(encode_hello(hello))
-        await self._wait_for(self._answer, "during the handshake")
+        hint = (
+            "" if self.link.peer_certificate() else " (does it need TLS? see peer.tls_certificate)"
+        )
+        await self._wait_for(self._answer, f"during the handshake{hint}")
         return decode_answer(self._answer.result())
 
     def loss(self, stage: str) -> Exception:

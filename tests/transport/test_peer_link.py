@@ -153,7 +153,7 @@ def test_a_peer_that_hangs_up_in_the_handshake_is_dialled_again(loop_kind: str) 
     async def check(first: Peer, server: RawServer, log: LogRecorder) -> None:
         peer = await next_dial(server)
         await peer.close()
-        assert await log.until("closed the connection during the handshake")
+        assert await log.until("closed the connection during the handshake (does it need TLS?")
         peer = await next_dial(server)
         peer.write(encode_accepted(make_hello(2)))
         # Gone before this side could have looked at the answer.

@@ -9,6 +9,7 @@ import pytest
 from rafter_kv.client.connection import ServerError, Unavailable
 from rafterd.config.loading import load_config
 from rafterd.supervisor import invitation
+from rafterd.supervisor.gateway import _DEFAULTS, _FIXED
 from rafterd.supervisor.invitation import Invitation, wait_for_invitation
 from rafterd.supervisor.join import JoinError
 
@@ -51,6 +52,13 @@ def ask(monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     yield ask_endpoints
     for thread in {*threading.enumerate()} - before:
         thread.join()
+
+
+def test_the_peer_port_of_the_image_demands_no_tls_of_a_gateway() -> None:
+    image = {"RAFTERD_PEER__LISTEN": "0.0.0.0:17379"}
+    assert not load_config(
+        environment=image, overrides=_FIXED, defaults=_DEFAULTS
+    ).config.peer.has_tls
 
 
 def test_a_frozen_endpoint_delays_nothing(ask: Any) -> None:
