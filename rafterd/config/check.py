@@ -66,9 +66,10 @@ def listening_ports(config: Config) -> list[Port]:
     """Return this node's listening ports, with the HTTP port last."""
     client, peer, http = config.client.address, config.peer.address, config.http.address
     ports = [Port("client.listen", client, "clients of all shards")]
-    if config.is_guest and not config.gateway.tcp:
+    is_gateway = config.is_guest or bool(config.gateway.endpoints)  # also before its invitation
+    if is_gateway and not config.gateway.tcp:
         ports.clear()
-    shards = range(0 if config.is_guest else config.node.shards)
+    shards = range(0 if is_gateway else config.node.shards)
     for shard in shards:
         address = Address(client.host, config.client.shard_port(shard))
         ports.append(Port("client.listen", address, f"clients of shard {shard}"))

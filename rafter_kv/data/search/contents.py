@@ -95,10 +95,8 @@ def loading(
     return (yield from value_of(nodes[0], is_typed)) if nodes else None
 
 
-def value_of(
-    node: Node, is_typed: bool, is_revised: bool = True
-) -> Incremental[bytes | float | None]:
-    """Return a match as `loading` does. A typed boolean is a float if the request `is_revised`."""
+def value_of(node: Node, is_typed: bool) -> Incremental[bytes | float | None]:
+    """Return a match as `loading` does. A typed boolean is a float."""
     if node.is_number:
         number = node.number()
         if is_typed:
@@ -108,7 +106,7 @@ def value_of(
     if kind == STRING:
         return (yield from content_of(node))
     if kind == BOOLEAN:
-        if is_typed and is_revised:
+        if is_typed:
             return float(node.text() == b"true")
         return b"1" if node.text() == b"true" else b"0"
     return None if kind == NULL else node.text()

@@ -291,3 +291,9 @@ def test_a_pod_advertises_its_host_name(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_pods_have_no_initial_members() -> None:
     assert "cluster.initial" in complaints(cluster__initial=THREE, cluster__pods="3")
+
+
+def test_a_gateway_may_use_the_ports_that_a_node_would_need() -> None:
+    settings = {"client.listen": "127.0.0.1:17379", "http.listen": "127.0.0.1:17380"}
+    config = load_config(overrides=settings | {"gateway.endpoints": "127.0.0.1:7379"}).config
+    assert [port.key for port in listening_ports(config)] == [*settings]

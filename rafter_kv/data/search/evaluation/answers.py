@@ -53,10 +53,10 @@ class Search:
         ]
         loader = Loader(request, query, schema)
         self._targets = {target.name: target for target in query.targets}
-        self._scorer = scorer = Scorer(query, request.is_revised)
+        self._scorer = scorer = Scorer(query)
         is_ranked = request.uses_scores and query.nearest is None and not scorer.is_uniform
         self._is_scored = bool(scorer.terms) and (request.has_scores or is_ranked)
-        self._is_normalized = request.is_revised and request.has_scores and request.scorer == NORM
+        self._is_normalized = request.has_scores and request.scorer == NORM
         has_excerpts = request.highlights or request.summaries
         highlighter = Highlighter(request, schema, scorer.terms) if has_excerpts else None
         self.pager = Pager(loader, highlighter, reading, now_ms)

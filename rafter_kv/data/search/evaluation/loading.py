@@ -36,7 +36,6 @@ class Loader:
     def __init__(self, request: Request, query: Query, schema: Schema) -> None:
         self._schema = schema
         self._is_typed = request.pipeline is not None
-        self._is_revised = request.is_revised
         self._folded: set[bytes] = set()
         targets = {target.name for target in query.targets}
         wanted: dict[bytes, bytes] = {}
@@ -47,7 +46,7 @@ class Loader:
                 if name not in schema.fields and name not in known and not pipeline.loads_all:
                     raise error(f"Property `{shown(name)}` not loaded nor in schema")
             self._is_whole = pipeline.loads_all
-            if request.is_revised and not (schema.is_json or pipeline.loads_all):
+            if not (schema.is_json or pipeline.loads_all):
                 fields = filter(None, map(schema.fields.get, pipeline.implied))
                 self._folded = {field.name for field in fields if field.is_normalized}
             names = [*[target.name for target in query.targets], *pipeline.implied]
@@ -102,7 +101,7 @@ class Loader:
     def converting(self, name: bytes, stored: bytes) -> Incremental[bytes | float | None]:
         """Return the value of one of the `fields` that is not NUMERIC, given its stored form."""
         if self._schema.is_json:
-            return (yield from value_of(root_of(stored), True, self._is_revised))
+            return (yield from value_of(root_of(stored), True))
         return folded(stored) if name in self._folded else stored
 
     def loading(
@@ -123,7 +122,7 @@ class Loader:
                 nodes = yield from selecting(*parts[self._places[source]])
                 if not nodes:
                     continue
-                value = yield from value_of(nodes[0], self._is_typed, self._is_revised)
+                value = yield from value_of(nodes[0], self._is_typed)
                 if isinstance(value, bytes):  # each is a copy
                     size_bytes += len(value)
                     check_size(size_bytes=size_bytes)

@@ -47,14 +47,13 @@ class _Branch:
 
 
 class Scorer:
-    """The scores of one query. Unless it `is_revised`, they are a plain sum over its words."""
+    """The scores of one query."""
 
-    def __init__(self, query: Query, is_revised: bool) -> None:
+    def __init__(self, query: Query) -> None:
         self.terms: list[Term] = []
         """The words and tags that are not negated, in the order of the statistics."""
         self.is_uniform = True
         """Whether all matches have the same score."""
-        self._is_revised = is_revised
         self._root = _Branch(query.root)
         self._collect(query.root, 1.0, self._root, True)
         self.needs_statistics = not all(term.is_tag for term in self.terms)
@@ -68,19 +67,19 @@ class Scorer:
             for child in node.children if isinstance(node, AnyOf) else (node.child,):
                 self._collect(child, weight, branch, False)
         elif isinstance(node, (AllOf, Phrase)):
-            inner = branch if is_implied or not self._is_revised else _Branch(node)
+            inner = branch if is_implied else _Branch(node)
             for child in node.children:
                 self._collect(child, weight, inner, True)
             if inner is not branch and (inner.weights or inner.branches):
                 branch.branches.append(inner)
                 self.is_uniform = False
-        elif isinstance(node, Term) and (self._is_revised or not node.is_tag):
+        elif isinstance(node, Term):
             self.is_uniform = self.is_uniform and is_implied and node.is_tag
             self._add(node, weight, branch)
 
     def _add(self, term: Term, weight: float, branch: _Branch) -> None:
         """Add a term. Half the weight of a word goes to its stem, and half to its exact form."""
-        has_halves = term.form is Form.STEMMED and self._is_revised
+        has_halves = term.form is Form.STEMMED
         forms = [term, Term(term.fields, term.text)] if has_halves else [term]
         for each in forms if term.fields else ():
             branch.weights[len(self.terms)] = weight / len(forms)

@@ -13,10 +13,7 @@ from rafter_kv.results import Arguments
 SEARCH: Final = b"FT.SEARCH"
 AGGREGATE: Final = b"FT.AGGREGATE"
 REVISED: Final = b"RAFTER.REVISED"
-"""From SEARCH_RULES_LEVEL on, the client's shard puts this word after the query.
-
-Without it a group parses, scores and loads as release 0.5 does, since other groups may run that.
-"""
+"""The client's shard puts this word after the query. Without it, 0.8.0 uses older rules."""
 APPROXIMATE: Final = b"RAFTER.APPROXIMATE"
 """In place of REVISED, it also lets a group rule out vectors by their sign bits."""
 SEEK_STOP_WORDS: Final = b"RAFTER.STOPWORDS"
@@ -64,8 +61,8 @@ class Request:
         self.summaries: list[Summarize] = []
 
         self.may_approximate = APPROXIMATE in command[3:4]
-        self.is_revised = self.may_approximate or REVISED in command[3:4]
-        reader = Reader(command[self.is_revised :], 3)
+        has_mark = self.may_approximate or REVISED in command[3:4]
+        reader = Reader(command[has_mark:], 3)
         while reader:
             option = reader.keyword("an option")
             if self._take_common(option, reader) or self._take_scorer(option, reader):
