@@ -222,12 +222,12 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
     tmp_path: Path, machines: list[Machine]
 ) -> None:
     certificates = example("tls", "rafterd cert authority tls")
-    authority, of_node, of_client = certificates.splitlines()
+    authority, of_node, of_client, of_gateways = certificates.splitlines()
     deploy = example("tls", "groupadd")
     make_password = example("users", "install")
     configuration = example("deployment", "[node]")
     assert example("users", "[client]\nrequirepass_file").splitlines()[1] in configuration
-    run_shell(f"{authority}\n{of_client}\n{make_password}", tmp_path)
+    run_shell(f"{authority}\n{of_client}\n{of_gateways}\n{make_password}", tmp_path)
     for machine in machines:
         machine.run(f"{of_node}\n{deploy}")
         shutil.copy(tmp_path / "password", machine.etc)

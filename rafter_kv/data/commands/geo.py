@@ -170,7 +170,7 @@ def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GEOPOS", -2, READ, "3.2.0", "Returns the longitude and latitude of members.",
-         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ | Trait.LOGGED_READ)  # fmt: skip
 def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOPOS key [member ...]."""
     return [
@@ -180,7 +180,7 @@ def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GEOHASH", -2, READ, "3.2.0", "Returns the positions of members as geohashes.",
-         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ | Trait.LOGGED_READ)  # fmt: skip
 def geohash(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOHASH key [member ...]."""
     return [

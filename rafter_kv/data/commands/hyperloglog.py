@@ -76,7 +76,8 @@ def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
 
 
 @command(b"PFCOUNT", -2, READ, "2.8.9", "Estimates the cardinality of the union of HyperLogLogs.",
-         _PER_KEY, positions=EACH, traits=Trait.MAY_REPLICATE | Trait.PLAIN_READ,
+         _PER_KEY, positions=EACH,
+         traits=Trait.MAY_REPLICATE | Trait.PLAIN_READ | Trait.LOGGED_READ,
          differs="Does not cache the estimate in the value. An estimate cached by Redis is "
                  "returned until an element is added.")  # fmt: skip
 @incremental

@@ -279,7 +279,8 @@ def xnack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
 
 @command(b"XPENDING", -3, READ, "5.0.0",
          "Returns the entries that consumers have not acknowledged.",
-         "O(N) where N is the number of entries returned.", tips=VARIES)  # fmt: skip
+         "O(N) where N is the number of entries returned.", tips=VARIES,
+         traits=Trait.LOGGED_READ)  # fmt: skip
 @incremental
 def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from rafter_core.sessions.session import RESULT_BYTES_MAX
 from rafter_kv.data.command_spec import Routing, Trait
-from rafter_kv.data.commands.table import DATA_COMMANDS
+from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.steps import SMALL_COMMANDS
 
 LOGGED_READS: Final = frozenset(
@@ -21,7 +21,7 @@ LOGGED_READS: Final = frozenset(
     and (Trait.PLAIN_READ in spec.traits or name in SMALL_COMMANDS)
     and spec.routing is not Routing.TOGETHER  # it builds its whole result first
     and spec.group != "geo"  # its trigonometry may differ between machines
-) | {b"GEOHASH", b"GEOPOS", b"PFCOUNT", b"XPENDING"}
+) | names_with(Trait.LOGGED_READ)
 """The reads that may be logged. They have the same result on all replicas."""
 
 KEPT_BYTES_MAX: Final = RESULT_BYTES_MAX // 2

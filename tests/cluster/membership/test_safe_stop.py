@@ -39,7 +39,10 @@ def test_a_replica_counts_once_it_has_caught_up() -> None:
             for node, index in enumerate(indexes, 1)
         ]
         group = {"group": 1, "members": [1, 2, 3], "replicas": replicas}
-        return ClusterStatus([{"id": node, "state": "up"} for node in (1, 2, 3)], [], [group], {})
+        nodes = [{"id": node, "state": "up"} for node in (1, 2, 3)]
+        return ClusterStatus(
+            nodes, [], [group | {"usable": [1, 2, 3]}], {"system_usable": [1, 2, 3]}
+        )
 
     earlier = status(5, 90, 90)
     assert groups_that_need(3, status(50, 99, 99), earlier) == [1]
