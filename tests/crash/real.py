@@ -37,13 +37,15 @@ from tests.crash.injection import RUNS_OF_DIRECTORY, Injection, plan, why_imposs
 from tests.crash.trace import Trace, Write, lose_unsynced
 
 STRIKE_SECONDS = 12.0
-"""How long a run waits for its injection; a call that is not made so often is not met."""
+"""How long clients write before a run gives up on its injection, which is then not met."""
 WRITES_MAX = 6_000
 """Nor does it wait when so many writes were acknowledged."""
 STOP_SECONDS = 10.0
 """How long a shard may live on after a write or sync of its log has failed."""
 GO_ON_SECONDS = 1.5
 BOOT_SECONDS = 20.0
+TRACED_BOOT_SECONDS = 60.0
+"""strace stops a node at each system call, which on a busy machine makes its start very slow."""
 END_SECONDS = 5.0
 MISSES_MAX_PART = 0.5
 
@@ -149,10 +151,13 @@ class Life:
         self, tail: _Tail, process: subprocess.Popen[bytes], clients: Clients
     ) -> bool:
         """Wait until the injection was met, or will not be; tell if nothing was written before."""
-        deadline = time.monotonic() + STRIKE_SECONDS
+        deadline = time.monotonic() + TRACED_BOOT_SECONDS
+        is_serving = False
         while not tail.trace.has_struck and time.monotonic() < deadline:
             if _has_ended(process) or clients.acknowledged > WRITES_MAX:
                 break
+            if clients.acknowledged and not is_serving:
+                is_serving, deadline = True, time.monotonic() + STRIKE_SECONDS
             time.sleep(POLL_SECONDS)
             tail.read()
         tail.read()

@@ -74,10 +74,15 @@ def test_a_log_that_lost_synced_bytes_is_noticed(life: Life) -> None:
     assert life.compare() != []
 
 
+@pytest.mark.timeout(300)
 def test_snapshots_are_taken_and_one_that_lost_bytes_is_noticed(life: Life) -> None:
     """The node itself goes on with the one before, or with the whole log."""
-    outcome = life.run(1, 0, Injection("pwritev", 120, True, 0.5, has_synced_writes=True))
-    assert outcome.problems == []
+    # A snapshot is written beside the log, so the kill may come before the first is complete.
+    for number, nth in enumerate((120, 480, 1920)):
+        outcome = life.run(1, number, Injection("pwritev", nth, True, 0.5, has_synced_writes=True))
+        assert outcome.problems == []
+        if life.snapshots:
+            break
     assert life.snapshots > 0
     # Published: what the kill left of one that was being taken goes at the start, and may lie here.
     images = life.directory.glob("*/snapshots/*/*/image")
