@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from tests.sim.load import charge_for_scripts, make_long
+from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, bring_back, let_pass, repeat, scripted, send
 
@@ -151,6 +152,24 @@ def test_exec_waits_for_the_messages_of_its_scripts():
         ask(cluster, near, "MULTI", SCRIPT, "PUBLISH other x", "EXEC")
         let_pass(cluster, 0.01)
         assert subscriber.heard == 1
+
+
+def test_subscribers_stay_through_a_split_and_a_merge_under_load():
+    writes = [f"INCR {key}" for key in "abcd"]
+    with scripted() as cluster:
+        ask(cluster, 1, EVENTS)
+        subscribers = [Subscriber(cluster, node, "PSUBSCRIBE __keyevent@*") for node in (1, 2, 3)]
+        for groups in (2, 1):
+            assert ask(cluster, 1, f"RAFTER.RESHARD {groups}") == ["OK"]
+            for _ in range(600):
+                ask(cluster, 3, *writes)
+                let_pass(cluster, 0.05)
+                if not (sharding := newest_map(cluster.nodes).sharding).is_running:
+                    break
+            assert (len(sharding.slot_table(1).groups), sharding.is_running) == (groups, False)
+        let_pass(cluster, 3.0)
+        count = len(writes) * int(ask(cluster, 1, "GET a")[0])
+        assert {(each.heard, each.is_closed) for each in subscribers} == {(count, False)}
 
 
 def test_the_replay_of_old_messages_closes_no_subscriber():

@@ -199,10 +199,16 @@ def test_publish_in_a_script_counts_a_listener_on_any_shard(cluster: Cluster) ->
 
 
 def wait_until_all_hear(ports: list[int], count: int) -> None:
+    def all_are_known(port: int) -> bool:
+        with connect(port) as client:
+            return bool(client.pubsub_numsub("news") == [(b"news", count)])
+
     def all_hear(port: int) -> bool:
         with connect(port) as client:
             return bool(client.publish("news", "x") == count)
 
+    # A message that cannot reach a subscriber yet would disconnect it.
+    wait_for(lambda: all(map(all_are_known, ports)), f"each shard counts {count} subscribers")
     wait_for(lambda: all(map(all_hear, ports)), f"each shard reaches {count} subscribers")
 
 

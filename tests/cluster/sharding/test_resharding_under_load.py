@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 from tests.cluster.exact_clients import (
     PLAIN_WORKLOADS,
@@ -23,7 +24,7 @@ from tests.cluster.exact_clients import (
     names,
     read_still,
 )
-from tests.cluster.kit import Node, running_cluster
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.modes import CLUSTER_MODE_LINE
 from tests.cluster.resharding import reshard
 from tests.support.scale import scaled
@@ -58,13 +59,49 @@ def working(workloads: list[Steps]) -> Iterator[Callable[[], None]]:
     check()
 
 
+class Listener:
+    """Subscribes to the events of a database that nobody writes to.
+
+    A lost leader may have had events to publish, which disconnects all their subscribers. If
+    `is_excused` says so, it subscribes again. Otherwise it must keep its connection.
+    """
+
+    def __init__(self, clients: Clients, is_excused: Callable[[], bool]) -> None:
+        self._connection, self._writer = clients.raw(), clients.open(STILL_DATABASES[0])
+        self._prefix = b"__keyspace@%d__:" % STILL_DATABASES[0]
+        self._is_excused = is_excused
+        self._subscribe()
+
+    def _subscribe(self) -> None:
+        self._connection.send_command("PSUBSCRIBE", self._prefix + b"*")
+        assert self._connection.read_response()[0] == b"psubscribe"
+
+    def _reconnect(self) -> None:
+        assert self._is_excused(), "the subscriber was disconnected, although no leader was lost"
+        self._connection.disconnect()
+        self._subscribe()
+
+    def check_silence(self) -> None:
+        try:
+            assert not self._connection.can_read(), self._connection.read_response()
+        except redis.ConnectionError:
+            self._reconnect()
+
+    def hears_a_write_first(self) -> bool:
+        """Return False if the connection was lost instead."""
+        self._writer.set("last", 1)
+        try:
+            assert self._connection.read_response()[2:] == [self._prefix + b"last", b"set"]
+        except redis.ConnectionError:
+            self._reconnect()
+            return False
+        return True
+
+
 @contextmanager
 def idle_clients(clients: Clients) -> Iterator[None]:
-    """Check that clients which wait throughout are served in order, and see no event meanwhile."""
-    client, listener, reader = clients.open(), clients.raw(), clients.raw()
-    database, streams = STILL_DATABASES[0], names("idle stream", 4)
-    listener.send_command("PSUBSCRIBE", f"__keyspace@{database}__:*")
-    listener.read_response()
+    """Check that clients which wait throughout are served in order."""
+    client, reader, streams = clients.open(), clients.raw(), names("idle stream", 4)
     reader.send_command("XREAD BLOCK 0 STREAMS", *streams, *"$$$$")
     line = [clients.raw() for _ in range(3)]
     for blocked, waiter in enumerate(line, 2):
@@ -76,8 +113,11 @@ def idle_clients(clients: Clients) -> Iterator[None]:
         assert waiter.read_response() == [item, item]
     entry = client.xadd(streams[1], {"f": "v"})
     assert reader.read_response() == [[streams[1], [[entry, [b"f", b"v"]]]]]
-    clients.open(database).set("last", 1)
-    assert listener.read_response()[2:] == [b"__keyspace@%d__:last" % database, b"set"]
+
+
+def has_lost_a_leader(cluster: Cluster) -> bool:
+    """On a busy machine, this happens without a kill too."""
+    return any(node.metric("rafter_raft_leaders_lost_total") for node in cluster)
 
 
 def has_blocked(client: Any, count: int) -> bool:
@@ -103,8 +143,15 @@ def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
         before = [*map(read_still, still)]
         kinds = PLAIN_WORKLOADS if has_kills else [*PLAIN_WORKLOADS, cluster_client]
         workloads = [kind(clients[at % len(clients)]) for at, kind in enumerate(kinds)]
-        with idle_clients(clients[-1]), working(workloads) as check:
+        listener = Listener(clients[-1], lambda: has_kills or has_lost_a_leader(cluster))
+        with idle_clients(clients[-1]), working(workloads) as check_workloads:
+
+            def check() -> None:
+                check_workloads()
+                listener.check_silence()
+
             for groups in scaled([2, 1], [8, 3, 1]):
                 reshard(cluster, still[0], groups, victims, check)
                 assert [*map(read_still, still)] == before
+        wait_for(listener.hears_a_write_first, "the subscriber gets an event")
         assert not re.findall(r".*(?:Traceback|bad frame).*", "".join(map(Node.log, cluster)))
