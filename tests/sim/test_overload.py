@@ -112,7 +112,7 @@ def test_a_pool_is_refused_on_arrival_so_it_needs_few_connections(work):
         pool.offer(work, 5 * CAPACITY, 3)
         outcomes = Counter(pool.finish()) - before
         assert {*outcomes} == {"ok", "BUSY"}
-        assert pool.opened - opened < 86
+        assert pool.opened - opened < 100  # about 85, and 150 if requests queue before refusal
         assert ask(cluster, 1, "GET done") == [str(int(18 * CAPACITY) - outcomes["BUSY"])]
 
 

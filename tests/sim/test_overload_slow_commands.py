@@ -98,11 +98,13 @@ def test_long_pipelines_of_few_bytes_only_wait(monkeypatch, pipeline):
 def test_scripts_that_exceed_one_transaction_only_wait():
     with scripted(nodes=1, groups=2) as cluster:
         loaders = Application(cluster, "loader")
-        for seconds in 0.02, 0.1:  # the first pipelines shrink the windows
-            for _ in range(12):
+        # The first pipelines shrink the windows, except that of the connection that is served
+        # first. Its next pipeline would not be divided, so it stays at the bottom of the pool.
+        for count, seconds in (13, 0.02), (12, 0.1):
+            for _ in range(count):
                 loaders.send([script(seconds)] * 12)
             let_pass(cluster, 3.5)
-        assert loaders.finish() == {"ok": 288}
+        assert loaders.finish() == {"ok": 300}
 
 
 def test_batches_of_slow_scripts_shrink_so_that_others_get_their_turn():
