@@ -102,7 +102,8 @@ def serve(me, first_port, directory):
         for number, make in enumerate(makes, 1):
             with contextlib.suppress(GroupFailed):
                 node.create_group(number, make)
-        print(flush=True)
+        sys.stdout.write("\n")
+        sys.stdout.flush()
         sys.stdin.read()
 
 

@@ -39,7 +39,7 @@ def test_a_replica_counts_once_it_has_caught_up() -> None:
             for node, index in enumerate(indexes, 1)
         ]
         group = {"group": 1, "members": [1, 2, 3], "replicas": replicas}
-        nodes = [{"id": node, "state": "up"} for node in (1, 2, 3)]
+        nodes: list[dict[str, object]] = [{"id": node, "state": "up"} for node in (1, 2, 3)]
         return ClusterStatus(
             nodes, [], [group | {"usable": [1, 2, 3]}], {"system_usable": [1, 2, 3]}
         )
