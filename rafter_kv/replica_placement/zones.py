@@ -31,12 +31,14 @@ def choose_voters(candidates: Sequence[int], zones: Mapping[int, str], count: in
     Returns a smaller, odd number if only that survives the loss of a zone: of seven nodes in the
     zones `aaaaabc`, three.
     """
-    seen, turns = Counter[str | int](), {}
+    seen: dict[str | int, int] = {}
+    turns = {}
     for node in candidates:
         domain = failure_domain(node, zones)
-        seen[domain] += 1
-        turns[node] = seen[domain]
+        turns[node] = seen[domain] = seen.get(domain, 0) + 1
     ordered = sorted(candidates, key=turns.__getitem__)
+    if count <= 3:
+        return ordered[:count]
     choices = (ordered[:size] for size in (count, *reversed(range(3, count, 2))))
     return next((each for each in choices if survives_zone_loss(each, zones)), ordered[:count])
 
