@@ -32,7 +32,7 @@ def test_snapshots_and_publications_have_the_settings() -> None:
 
 
 def test_a_replay_brings_back_no_older_users_unless_the_newest_were_discarded() -> None:
-    distribution = MapDistribution(1, 0, Mock(), Mock())
+    distribution = MapDistribution(1, 0, Mock(guests={}), Mock())
     distribution.publish(STATE, is_committed=False)
     distribution.publish(MapState(feature_level=2), is_committed=True)
     committed = Settings(1, (7,), b"older")

@@ -232,7 +232,9 @@ def test_a_restarted_shard_awaits_the_gateways_that_have_subscribers_for_a_secon
 def test_the_messages_of_a_dead_leader_disconnect_the_subscribers_of_gateways():
     bench = Bench()
     other = bench.subscribe(B, b"other")
-    bench.world.shards[2, 0].hub.unheard.add(1, 5, b"news")
+    unheard = bench.world.shards[2, 0].hub.unheard
+    unheard.add(1, 5, b"news")
+    unheard.applied_index = lambda _group: 5
     bench.world.shared[2].set_route(1, 2, 2)
     bench.wait(2)
     assert [client.is_closed for client in (*bench.clients.values(), other)] == [True, True, False]
