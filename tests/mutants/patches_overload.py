@@ -221,7 +221,11 @@ LONG_WAITS = (
     rule(
         "sender-waits-for-ever",
         "clients that close at once let a queue grow without limit",
-        (CLIENT_WAIT + "note_close", "elif gets_replies and", "elif False and"),
+        (
+            CLIENT_WAIT + "note_close",
+            "self._may_expire or not connection.is_loading",
+            "self._may_expire",
+        ),
         WAITING + "commands_of_clients_that_close_at_once_wait_for_the_timeout",
     ),
     rule(
@@ -455,7 +459,7 @@ FAILOVERS = (
     rule(
         "abandoned-decision-sent-to-healthy-group",
         "a transaction that has waited for a participant commits for a client that has given up",
-        (ROUTER + "_ready_count", "elif route.main is None and", "elif False and"),
+        (ROUTER + "_ready_count", "elif route.main is None and", "self._may_expire"),
         ABANDONED + "a_dropped_transaction_leaves_no_lock_whichever_group_decides",
     ),
     rule(
