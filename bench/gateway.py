@@ -46,11 +46,13 @@ def leader_of(cluster: Cluster) -> Node:
 
 
 def memory_megabytes(gateway: Node) -> float:
-    """Return the memory of both processes. Pages that they share with others count in part."""
+    """Return the memory of both processes, with their code, as on a machine without nodes."""
     assert gateway.process is not None
-    pids = gateway.process.pid, *gateway.shard_pids()
-    text = "".join(Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in pids)
-    return sum(map(int, re.findall(r"(?m)^Pss: +(\d+)", text))) * 1024 / 1e6
+    kilobytes = 0
+    for pid, fields in (gateway.process.pid, "Rss"), (gateway.shard_pids()[0], r"Private_\w+"):
+        text = Path(f"/proc/{pid}/smaps_rollup").read_text()
+        kilobytes += sum(map(int, re.findall(rf"(?m)^{fields}: +(\d+)", text)))
+    return kilobytes * 1024 / 1e6
 
 
 def latency_ms(node: Node) -> float:
