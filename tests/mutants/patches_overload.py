@@ -459,7 +459,7 @@ FAILOVERS = (
     rule(
         "abandoned-decision-sent-to-healthy-group",
         "a transaction that has waited for a participant commits for a client that has given up",
-        (ROUTER + "_ready_count", "elif route.main is None and", "self._may_expire"),
+        (ROUTER + "_ready_count", "elif route.main is None and", "elif False and"),
         ABANDONED + "a_dropped_transaction_leaves_no_lock_whichever_group_decides",
     ),
     rule(
