@@ -16,7 +16,7 @@ import os, pathlib, sys, time
 def wait_until(condition):
     deadline = time.monotonic() + float(os.environ["SECONDS_MAX"])
     while not condition() and time.monotonic() < deadline:
-        time.sleep(0.1)
+        time.sleep(0.1)  # polls in a worker, which cannot import the helpers of the tests
 
 def square(number):
     with open(os.environ["RUNS"], "a") as runs:

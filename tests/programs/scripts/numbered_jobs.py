@@ -28,4 +28,4 @@ if __name__ == "__main__":
         else:
             queue.enqueue("numbered_jobs.show", sent)
         print(sent, flush=True)
-        time.sleep(0.2)
+        time.sleep(0.2)  # sets the rate of the load
