@@ -106,7 +106,7 @@ def encode_cursor(ordinal: int, position: int) -> int:
         raise ValueError(f"a cursor has space for {GROUPS_MAX} groups, not for ordinal {ordinal}")
     if not 0 <= position <= _POSITION_MASK:
         raise ValueError(f"position {position} does not fit in {POSITION_BITS} bits")
-    return ordinal << POSITION_BITS | position
+    return (ordinal << POSITION_BITS) | position
 
 
 def decode_cursor(cursor: bytes, groups: int) -> tuple[int, int]:

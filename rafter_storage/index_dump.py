@@ -119,7 +119,7 @@ def load_dump(
 
 
 def _section_to_wire(group: int, section: Section) -> list[object]:
-    flags = _IS_RESET * section.is_reset | _IS_REMOVED * section.is_removed
+    flags = (_IS_RESET * section.is_reset) | (_IS_REMOVED * section.is_removed)
     copies = SlotColumns()
     for first_index, last_index, term, _, offset, length in section.copies:
         for column, value in zip(

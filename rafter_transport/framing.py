@@ -24,7 +24,7 @@ _pack_length: Final = struct.Struct("<I").pack
 
 def _length_at(data: bytes, at: int) -> int:
     """Decode a header. Compiled, this is faster than a call of `struct`."""
-    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
+    return data[at] | (data[at + 1] << 8) | (data[at + 2] << 16) | (data[at + 3] << 24)
 
 
 class FrameError(Exception):

@@ -25,7 +25,7 @@ _NODE_MASK: Final = (1 << _NODE_BITS) - 1
 
 def replica_id(node: int, generation: int) -> int:
     """Return the id in raft of the replica that a node got in a generation, 0 for the first."""
-    return generation << _NODE_BITS | node
+    return (generation << _NODE_BITS) | node
 
 
 def generation_of(replica: int) -> int:
@@ -82,12 +82,12 @@ def pack_nodes(nodes: Sequence[int]) -> tuple[int, int]:
         return 0, 0
     first, second = 0, 0
     for node in nodes[:4]:
-        first = first << 16 | node
+        first = (first << 16) | node
     for node in nodes[4:]:
-        second = second << 16 | node
+        second = (second << 16) | node
     return first, second
 
 
 def unpack_nodes(first: int, second: int) -> set[int]:
     """Reverse `pack_nodes`."""
-    return {word >> shift & 0xFFFF for word in (first, second) for shift in (0, 16, 32, 48)} - {0}
+    return {(word >> shift) & 0xFFFF for word in (first, second) for shift in (0, 16, 32, 48)} - {0}

@@ -207,7 +207,7 @@ class Driver:
         try:
             for rounds in range(ROUNDS_MAX):
                 # The pause may grow when clients write nearly as fast as the copy goes.
-                chunks_max = 1 << rounds // 16
+                chunks_max = 1 << (rounds // 16)
                 if self._send_round(export) <= chunks_max:
                     if self._hand_over(export, chunks_max):
                         return

@@ -71,7 +71,7 @@ def _relief(spread: Spread, targets: Sequence[int], node: int, group: int) -> Re
             return None
         if is_needed or amount >= size_bytes / 2:
             nodes[nodes.index(source)], size_bytes = target, min(size_bytes, amount)
-    if size_bytes < _FILL_MIN * min(map(room.limit_bytes, {*nodes} - {*members} | {node})):
+    if size_bytes < _FILL_MIN * min(map(room.limit_bytes, ({*nodes} - {*members}) | {node})):
         return None
     is_spread = spread.crowding(nodes)[0] <= spread.least_crowding(len(nodes))[0]
     return Relief(node, group, tuple(nodes), size_bytes) if is_spread or not gone else None

@@ -54,8 +54,8 @@ class Cell:
         """Return the adjacent cell, wrapping around at the edges."""
         mask = (1 << self.steps) - 1
         return Cell(
-            self.longitude + east & mask if east else self.longitude,
-            self.latitude + north & mask if north else self.latitude,
+            (self.longitude + east) & mask if east else self.longitude,
+            (self.latitude + north) & mask if north else self.latitude,
             self.steps,
         )
 
@@ -66,7 +66,7 @@ class Cell:
         """Return the cell's half-open range of scores."""
         bits = _interleaved(self.latitude, self.longitude)
         shift = 2 * (STEPS_MAX - self.steps)
-        return bits << shift, bits + 1 << shift
+        return bits << shift, (bits + 1) << shift
 
     def _corner(self, offset: int) -> Place:
         size = 1 << self.steps
@@ -81,8 +81,8 @@ def scores_within(cell: Cell, low: Cell, high: Cell) -> tuple[int, int]:
     shift = STEPS_MAX - cell.steps
     west = max(cell.longitude << shift, low.longitude)
     south = max(cell.latitude << shift, low.latitude)
-    east = min((cell.longitude + 1 << shift) - 1, high.longitude)
-    north = min((cell.latitude + 1 << shift) - 1, high.latitude)
+    east = min(((cell.longitude + 1) << shift) - 1, high.longitude)
+    north = min(((cell.latitude + 1) << shift) - 1, high.latitude)
     if west > east or south > north:
         return 0, 0
     return _interleaved(south, west), _interleaved(north, east) + 1
@@ -116,32 +116,32 @@ def place_of(score: float) -> Place:
 def _even_bits(bits: i64) -> i64:
     """Return bits 0, 2, … 62, packed into 32 bits."""
     bits &= 0x5555555555555555
-    bits = (bits | bits >> 1) & 0x3333333333333333
-    bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
-    bits = (bits | bits >> 4) & 0x00FF00FF00FF00FF
-    bits = (bits | bits >> 8) & 0x0000FFFF0000FFFF
-    return (bits | bits >> 16) & 0xFFFFFFFF
+    bits = (bits | (bits >> 1)) & 0x3333333333333333
+    bits = (bits | (bits >> 2)) & 0x0F0F0F0F0F0F0F0F
+    bits = (bits | (bits >> 4)) & 0x00FF00FF00FF00FF
+    bits = (bits | (bits >> 8)) & 0x0000FFFF0000FFFF
+    return (bits | (bits >> 16)) & 0xFFFFFFFF
 
 
 def geohash_text(place: Place) -> bytes:
     """Return a point as other programs write it: 11 digits, of a map with all latitudes."""
     bits = cell_at(place, STEPS_MAX, 90.0).scores()[0]
-    digits = bytes(_ALPHABET[bits >> 47 - 5 * at & 31] for at in range(_TEXT_DIGITS))
+    digits = bytes(_ALPHABET[(bits >> (47 - 5 * at)) & 31] for at in range(_TEXT_DIGITS))
     return digits + _ALPHABET[:1]  # 52 bits fill ten digits and a part of the last
 
 
 def _interleaved(latitude: int, longitude: int) -> int:
     """Return the bits of both in turn, the lowest one from the latitude."""
-    return int(_spread(latitude) | _spread(longitude) << 1)
+    return int(_spread(latitude) | (_spread(longitude) << 1))
 
 
 def _spread(bits: i64) -> i64:
     """Return up to 31 bits at the positions 0, 2, 4 and so on."""
-    bits = (bits | bits << 16) & 0x0000FFFF0000FFFF
-    bits = (bits | bits << 8) & 0x00FF00FF00FF00FF
-    bits = (bits | bits << 4) & 0x0F0F0F0F0F0F0F0F
-    bits = (bits | bits << 2) & 0x3333333333333333
-    return (bits | bits << 1) & 0x5555555555555555
+    bits = (bits | (bits << 16)) & 0x0000FFFF0000FFFF
+    bits = (bits | (bits << 8)) & 0x00FF00FF00FF00FF
+    bits = (bits | (bits << 4)) & 0x0F0F0F0F0F0F0F0F
+    bits = (bits | (bits << 2)) & 0x3333333333333333
+    return (bits | (bits << 1)) & 0x5555555555555555
 
 
 def _bits(score: float) -> int:

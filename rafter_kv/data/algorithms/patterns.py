@@ -175,7 +175,7 @@ class Pattern:
             if byte not in masks:
                 mask = yield from self._mask(first, end, byte)
                 masks[byte] = mask
-            state = (state << 1 | 1) & masks[byte]
+            state = ((state << 1) | 1) & masks[byte]
             if state.bit_length() == length:
                 return position + 1 - length
             if not (position + 1) % per_slice:
@@ -188,7 +188,7 @@ class Pattern:
         for begin in range(first, end, _BYTES_PER_SLICE):
             run = self._tokens[begin : min(begin + _BYTES_PER_SLICE, end)]
             digits = bytes([ord("0") + token[byte] for token in reversed(run)])
-            mask |= int(digits, 2) << begin - first
+            mask |= int(digits, 2) << (begin - first)
             yield 1 + len(run) * STEPS_PER_SLICE // _BYTES_PER_SLICE
         return mask
 

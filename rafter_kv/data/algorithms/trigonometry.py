@@ -35,14 +35,14 @@ def _series(angle: int, term: int, factor: int) -> int:
 
     Each further term is the last one times -angle² / (factor * (factor + 1)).
     """
-    square = angle * angle >> _BITS
+    square = (angle * angle) >> _BITS
     total = 0
     while term:
         total += term
-        term = (term * square >> _BITS) // (factor * (factor + 1))
+        term = ((term * square) >> _BITS) // (factor * (factor + 1))
         total -= term
         factor += 2
-        term = (term * square >> _BITS) // (factor * (factor + 1))
+        term = ((term * square) >> _BITS) // (factor * (factor + 1))
         factor += 2
     return total
 

@@ -102,15 +102,15 @@ def _window(value: Text, step: _Step) -> tuple[int, int, int]:
 
 def _read(value: Text, step: _Step) -> int:
     _, number, below = _window(value, step)
-    number = number >> below & (1 << step.width) - 1
-    return number - (1 << step.width) if step.is_signed and number >> step.width - 1 else number
+    number = (number >> below) & ((1 << step.width) - 1)
+    return number - (1 << step.width) if step.is_signed and number >> (step.width - 1) else number
 
 
 def _patch(value: Text, step: _Step, new: int) -> tuple[int, bytes]:
     """Return the offset and the new contents of the bytes that contain a field."""
     begin, number, below = _window(value, step)
     mask = (1 << step.width) - 1
-    number = number & ~(mask << below) | (new & mask) << below
+    number = (number & ~(mask << below)) | ((new & mask) << below)
     length = (below + step.width + (step.offset & 7)) >> 3
     return begin, number.to_bytes(length, "big")
 
@@ -164,7 +164,7 @@ def _given(step: _Step) -> int:
     its distance from the maximum overflows.
     """
     if step.is_signed:
-        wraps = step.width < 64 and (1 << step.width - 1) - 1 - step.amount > INTEGER_MAX
+        wraps = step.width < 64 and (1 << (step.width - 1)) - 1 - step.amount > INTEGER_MAX
     else:
         wraps = step.amount < 0
     return step.amount + (1 << 64) if wraps else step.amount

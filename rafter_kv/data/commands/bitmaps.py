@@ -86,7 +86,7 @@ def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     offset = parse_bit_offset(arguments[2], existing_limit(keyspace))
     value = keyspace.read_text(arguments[1], now_ms) or b""
     byte = part_of(value, offset >> 3, (offset >> 3) + 1)
-    return byte[0] >> (7 - (offset & 7)) & 1 if byte else 0
+    return (byte[0] >> (7 - (offset & 7))) & 1 if byte else 0
 
 
 @command(b"BITCOUNT", -2, READ, "2.6.0", "Counts the set bits of a string.", PER_BYTE,
@@ -112,8 +112,8 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
         return 0
     # The bits of whole bytes, less those outside the range.
     first, stop = begin >> 3, (end + 7) >> 3
-    count = -_BIT_COUNTS[part_of(value, first, first + 1)[0] >> 8 - (begin & 7)]
-    count -= _BIT_COUNTS[part_of(value, stop - 1, stop)[0] & (1 << 8 * stop - end) - 1]
+    count = -_BIT_COUNTS[part_of(value, first, first + 1)[0] >> (8 - (begin & 7))]
+    count -= _BIT_COUNTS[part_of(value, stop - 1, stop)[0] & ((1 << (8 * stop - end)) - 1)]
     for at in range(first, stop, _SPAN_BYTES):
         size_bytes = min(_SPAN_BYTES, stop - at)
         count += _count_bits(_without_zero_blocks(value, at, at + size_bytes))
@@ -172,7 +172,7 @@ def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
     if begin >= end:
         return -1
     for at, width, number in _numbers(value, begin, end):
-        found = number if bit else number ^ (1 << width) - 1
+        found = number if bit else number ^ ((1 << width) - 1)
         if found:
             return at + width - found.bit_length()
         yield _STEP_BYTES // BYTES_PER_STEP
@@ -226,7 +226,7 @@ def _combined(operation: bytes, parts: list[bytes]) -> bytes:
         return b"".join([_combined(operation, chunks) for chunks in steps])
     total: int = _applied(operation, parts, length, _number)
     if total < 0:  # inverted
-        total &= _ALL_ONES >> 8 * (_STEP_BYTES - length)
+        total &= _ALL_ONES >> (8 * (_STEP_BYTES - length))
     return total.to_bytes(length, "big") if total else bytes(length)
 
 
@@ -248,7 +248,7 @@ def _applied(
         elif operation == b"XOR":
             total = total ^ number
         elif operation == b"ONE":
-            others = others | total & number
+            others = others | (total & number)
             total = total | number
         else:
             others = others | number
@@ -288,7 +288,7 @@ def _numbers(value: Text, begin: int, end: int) -> Iterator[tuple[int, int, int]
         size_bytes = min(32 * size_bytes, _STEP_BYTES)
         above, below = begin & 7, max(0, 8 * (first + len(part)) - end)
         width = 8 * len(part) - above - below
-        number = _number(part) >> below & (1 << width) - 1 if above or below else _number(part)
+        number = (_number(part) >> below) & ((1 << width) - 1) if above or below else _number(part)
         yield begin, width, number
         begin += width
 

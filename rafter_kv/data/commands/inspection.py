@@ -177,7 +177,7 @@ def _listpack_bytes(element: bytes) -> int:
     elif -4096 <= number < 4096:
         size = 2
     else:
-        size = 1 + next(width for width in (2, 3, 4, 8) if -1 <= number >> 8 * width - 1 <= 0)
+        size = 1 + next(width for width in (2, 3, 4, 8) if -1 <= number >> (8 * width - 1) <= 0)
     return size + (1 if size < 128 else 2)
 
 

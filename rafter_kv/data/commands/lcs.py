@@ -123,7 +123,7 @@ def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple
     for start in range(0, len(first), size):
         for byte in first[start : start + size]:
             grown = row & places[byte]
-            row = (row + grown | row - grown) & all_ones
+            row = ((row + grown) | (row - grown)) & all_ones
             if keeps_all:
                 rows.append(row)
         yield size * steps
@@ -153,7 +153,7 @@ def _matches(first: bytes, second: bytes, rows: list[int]) -> Incremental[list[_
         if length:
             matches.append(_Match(i, j, length))
             length = 0
-        if row[j - 1 >> 3] >> (j - 1 & 7) & 1:
+        if (row[(j - 1) >> 3] >> ((j - 1) & 7)) & 1:
             j -= 1
         else:
             i -= 1

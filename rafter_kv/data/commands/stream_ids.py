@@ -28,7 +28,7 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int:
         ms = _parse_word(ms_text)
         sequence = _parse_word(sequence_text) if dash else missing_sequence
         if ms >= 0 and sequence >= 0:
-            return ms << SEQUENCE_BITS | sequence
+            return (ms << SEQUENCE_BITS) | sequence
     raise CommandError(INVALID_ID)
 
 

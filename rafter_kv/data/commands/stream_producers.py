@@ -34,11 +34,11 @@ def request_of(fields: Arguments) -> bytes:
         digest = xxh3_128_intdigest(name + len(name).to_bytes(8, "little") + fields[at + 1])
         low, high, mixed = low + (digest & _WORD), high + (digest >> 64), mixed ^ digest
     low, high = (low ^ _rotated(mixed >> 64)) & _WORD, (high ^ _rotated(mixed & _WORD)) & _WORD
-    return (high << 64 | low).to_bytes(16, "little")
+    return ((high << 64) | low).to_bytes(16, "little")
 
 
 def _rotated(word: int) -> int:
-    return word << 1 | word >> 63
+    return (word << 1) | (word >> 63)
 
 
 @command(b"XCFGSET", -2, WRITE_FAST, "8.6.0",

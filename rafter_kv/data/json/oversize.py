@@ -153,7 +153,7 @@ class _Tally:
         return states ^ self._matched
 
     def _next_segments(self, states: int) -> list[tuple[int, Segment]]:
-        bits = [at for at in range(states.bit_length()) if states >> at & 1]
+        bits = [at for at in range(states.bit_length()) if (states >> at) & 1]
         return [(1 << at, self._segments[at]) for at in bits]
 
     def _in_long(
@@ -230,7 +230,7 @@ class _Tally:
                 else:
                     hits = [(yield from self._evaluation.holds(selector.condition, long))]
                 pairs = zip(reached, hits, strict=True)
-                reached = [each | bit << 1 if hit else each for each, hit in pairs]
+                reached = [each | (bit << 1) if hit else each for each, hit in pairs]
                 self._evaluation.budget.spend(len(hits))
                 yield 8 + len(hits) // COPIED_PER_STEP
         return reached

@@ -57,7 +57,7 @@ def _meaning(match: re.Match[bytes]) -> bytes:
         return _MEANINGS[escape]
     code = int(escape[2:6], 16)
     if len(escape) > 6:
-        code = 0x10000 + ((code & 0x3FF) << 10 | int(escape[8:], 16) & 0x3FF)
+        code = 0x10000 + (((code & 0x3FF) << 10) | (int(escape[8:], 16) & 0x3FF))
     return chr(code).encode()
 
 

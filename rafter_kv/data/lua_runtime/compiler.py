@@ -123,11 +123,11 @@ class _Patcher:
         is_data = False
         for index, word in enumerate(words):
             self._skip(_INT.size)
-            operation, register = word & 63, word >> 6 & 255
+            operation, register = word & 63, (word >> 6) & 255
             if is_data:
                 is_data = False
             elif operation == _SET_LIST:
-                is_data = not word >> 14 & 511
+                is_data = not (word >> 14) & 511
             elif operation == _TAIL_CALL and (is_main or register in from_globals):
                 words[index] = word - _TAIL_CALL + _CALL
             elif operation == _GET_GLOBAL or (

@@ -195,7 +195,7 @@ def _decompressed_head(data: bytes, size: int) -> bytes:
             if length == 7:
                 at += 1
                 length += data[at]
-            distance = ((control & 31) << 8 | data[at + 1]) + 1
+            distance = (((control & 31) << 8) | data[at + 1]) + 1
             at += 2
             for _ in range(min(length + 2, size)):
                 head.append(head[-distance])

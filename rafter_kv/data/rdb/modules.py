@@ -62,7 +62,7 @@ def module_id(name: str, encoding: int) -> bytes:
 def read_module_id(source: Source) -> tuple[str, int]:
     """Read the name of a type and its encoding."""
     number = read_length(source)
-    name = "".join([_ALPHABET[number >> shift & 63] for shift in _NAME_SHIFTS])
+    name = "".join([_ALPHABET[(number >> shift) & 63] for shift in _NAME_SHIFTS])
     return name, number & ((1 << _ENCODING_BITS) - 1)
 
 

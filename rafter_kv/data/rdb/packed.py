@@ -59,7 +59,7 @@ def unpack_listpack(data: bytes) -> list[bytes]:
             size = head & 0x3F
         elif 0xE0 <= head < 0xF0:
             start = at + 2
-            size = (head & 0x0F) << 8 | data[at + 1]
+            size = ((head & 0x0F) << 8) | data[at + 1]
         elif head == 0xF0:
             start = at + 5
             size = int.from_bytes(data[at + 1 : start], "little")
@@ -80,7 +80,7 @@ def unpack_listpack(data: bytes) -> list[bytes]:
 def _listpack_number(data: bytes, at: int, head: int) -> tuple[bytes, int]:
     """Return a number and the position after it."""
     if head < 0xE0:
-        value = (head & 0x1F) << 8 | data[at + 1]
+        value = ((head & 0x1F) << 8) | data[at + 1]
         return b"%d" % (value - (1 << 13) if value >= 1 << 12 else value), at + 2
     if head > 0xF4:
         raise RdbError(f"no element of a listpack begins with {head}")
@@ -105,7 +105,7 @@ def unpack_ziplist(data: bytes) -> list[bytes]:
             size = head
         elif head < 0x80:
             start = at + 2
-            size = (head & 0x3F) << 8 | data[at + 1]
+            size = ((head & 0x3F) << 8) | data[at + 1]
         elif head < 0xC0:
             start = at + 5
             size = int.from_bytes(data[at + 1 : start], "big")

@@ -52,7 +52,7 @@ def version_of(payload: bytes) -> int:
     """Return the format version in the footer of a payload."""
     if len(payload) < _FOOTER_BYTES:
         return int.from_bytes(payload[:-8])
-    return payload[-_FOOTER_BYTES] | payload[1 - _FOOTER_BYTES] << 8
+    return payload[-_FOOTER_BYTES] | (payload[1 - _FOOTER_BYTES] << 8)
 
 
 def is_known(version: int) -> bool:

@@ -20,7 +20,7 @@ def write_length(length: int) -> bytes:
     if length < 0x40:
         return _SHORT_LENGTHS[length]
     if length < 0x4000:
-        return bytes((0x40 | length >> 8, length & 0xFF))
+        return bytes((0x40 | (length >> 8), length & 0xFF))
     if length <= 0xFFFFFFFF:
         return b"\x80" + length.to_bytes(4, "big")
     return b"\x81" + length.to_bytes(8, "big")
@@ -32,7 +32,7 @@ def _read_head(source: Source) -> int:
     if head < 0x40:
         return head
     if head < 0x80:
-        return (head & 0x3F) << 8 | source.take_byte()
+        return ((head & 0x3F) << 8) | source.take_byte()
     if head >= 0xC0:
         return ~(head & 0x3F)
     if head == 0x80:

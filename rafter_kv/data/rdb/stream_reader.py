@@ -183,8 +183,8 @@ def _unpack_entries(base: StreamId, elements: list[bytes]) -> Iterator[StreamEnt
     while not source.is_at_end():
         flags = source.number()
         # The differences to the base are of 64 bits and wrap around.
-        milliseconds = base[0] + source.number() & _UINT64_MAX
-        sequence = base[1] + source.number() & _UINT64_MAX
+        milliseconds = (base[0] + source.number()) & _UINT64_MAX
+        sequence = (base[1] + source.number()) & _UINT64_MAX
         if flags & _SAME_FIELDS:
             values = source.take(len(names))
             fields = [text for pair in zip(names, values, strict=True) for text in pair]

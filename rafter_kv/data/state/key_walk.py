@@ -61,7 +61,7 @@ def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Inc
     if not 0 <= position < 1 << POSITION_BITS:
         raise ValueError(f"scan position {position} is out of range")
     found: list[bytes] = []
-    first, threshold = position >> RANK_BITS, position & RANK_COUNT - 1
+    first, threshold = position >> RANK_BITS, position & (RANK_COUNT - 1)
     seen = 0
     number = first - 1
     while True:
@@ -92,7 +92,7 @@ def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Inc
             seen += len(keys)
             found += [key for key in keys if not keyspace.is_due(key, now_ms)]
             if following < RANK_COUNT:
-                return ScanPage(found, number << RANK_BITS | following)
+                return ScanPage(found, (number << RANK_BITS) | following)
         seen += hidden // _KEYS_PER_STEP
 
 

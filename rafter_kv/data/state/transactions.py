@@ -33,7 +33,7 @@ def hold_seconds(number: int) -> int:
 
 def with_hold_seconds(odd_number: int, seconds: int) -> int:
     """Return a transaction number that encodes its lock duration, capped at the maximum."""
-    return odd_number << (min(seconds, HOLD_SECONDS_MAX) - 1).bit_length() & (1 << 63) - 1
+    return (odd_number << (min(seconds, HOLD_SECONDS_MAX) - 1).bit_length()) & ((1 << 63) - 1)
 
 
 class Hold:

@@ -175,7 +175,7 @@ def _plain_id(entry_id: int) -> StreamId:
 
 
 def _kept_id(entry_id: StreamId) -> int:
-    return entry_id[0] << SEQUENCE_BITS | entry_id[1]
+    return (entry_id[0] << SEQUENCE_BITS) | entry_id[1]
 
 
 def _digest(stream: Stream) -> Iterator[object]:

@@ -57,15 +57,15 @@ class BitArray:
         """Return whether a bit is set."""
         number = position >> (_BLOCK_SHIFT + 3)
         block = self._runs[number >> _RUN_SHIFT].blocks[number & (_RUN_BLOCKS - 1)]
-        byte: i64 = block[position >> 3 & (_BLOCK_BYTES - 1)]
-        return byte >> (position & 7) & 1 != 0
+        byte: i64 = block[(position >> 3) & (_BLOCK_BYTES - 1)]
+        return (byte >> (position & 7)) & 1 != 0
 
     def set(self, position: i64) -> None:
         """Set a bit."""
         block = self._private_block(position >> (_BLOCK_SHIFT + 3))
-        at = position >> 3 & (_BLOCK_BYTES - 1)
+        at = (position >> 3) & (_BLOCK_BYTES - 1)
         byte: i64 = block[at]
-        block[at] = byte | 1 << (position & 7)
+        block[at] = byte | (1 << (position & 7))
 
     def _block(self, number: int) -> bytearray:
         return self._runs[number >> _RUN_SHIFT].blocks[number & (_RUN_BLOCKS - 1)]

@@ -33,7 +33,7 @@ def memory_of_filter(size_bytes: int, layers: int) -> int:
 
 def _remainder(word: i64, divisor: i64) -> i64:
     """Divide the lowest 64 bits of a word as an unsigned number: see `murmur_word`."""
-    rest = (word >> 1 & 0x7FFFFFFFFFFFFFFF) % divisor * 2 + (word & 1)
+    rest = ((word >> 1) & 0x7FFFFFFFFFFFFFFF) % divisor * 2 + (word & 1)
     return rest - divisor if rest >= divisor else rest
 
 

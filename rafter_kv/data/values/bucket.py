@@ -26,13 +26,13 @@ _known_sectors: Final[dict[tuple[int, int, int], bytes]] = {}
 
 def low_bits(digest: bytes) -> int:
     """Return the 32 bits of a digest that select a bucket."""
-    return digest[4] << 24 | digest[5] << 16 | digest[6] << 8 | digest[7]
+    return (digest[4] << 24) | (digest[5] << 16) | (digest[6] << 8) | digest[7]
 
 
 def reversed_bits(bits: int) -> int:
     """Turn `low_bits` into a *place* or back. A bucket is a range of places, however many."""
-    high = _REVERSED[bits & 255] << 24 | _REVERSED[bits >> 8 & 255] << 16
-    return high | _REVERSED[bits >> 16 & 255] << 8 | _REVERSED[bits >> 24]
+    high = (_REVERSED[bits & 255] << 24) | (_REVERSED[(bits >> 8) & 255] << 16)
+    return high | (_REVERSED[(bits >> 16) & 255] << 8) | _REVERSED[bits >> 24]
 
 
 def place_of(member: bytes) -> int:
@@ -42,7 +42,7 @@ def place_of(member: bytes) -> int:
 
 def sector_of(digest: bytes, depth: int) -> int:
     """Return the eight bits of a place that follow the `depth` bits of its bucket."""
-    return _REVERSED[low_bits(digest) >> depth & 255]
+    return _REVERSED[(low_bits(digest) >> depth) & 255]
 
 
 def _sectors_of(members: list[bytes], depth: int) -> bytes:
@@ -121,7 +121,7 @@ class Bucket:
             self._sectors, self._depth = self._find_sectors(depth), depth
         sectors = self._sectors
         found: list[Any] = []
-        for sector in range(first >> PLACE_BITS - 8 - depth & 255, 256):
+        for sector in range((first >> (PLACE_BITS - 8 - depth)) & 255, 256):
             if sector not in sectors:
                 continue
             begin, index = len(found), sectors.find(sector)

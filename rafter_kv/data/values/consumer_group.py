@@ -315,8 +315,8 @@ class ConsumerGroup:
 
 def _turn(entry_id: int, pending: Pending) -> int:
     """Return the key of a pending entry in the queue."""
-    return (pending[1] if pending[0] is None else pending[1] + _DELIVERED) << _ID_BITS | entry_id
+    return ((pending[1] if pending[0] is None else pending[1] + _DELIVERED) << _ID_BITS) | entry_id
 
 
 def _last_turn(until_ms: int) -> int:
-    return -1 if until_ms < 0 else (until_ms + _DELIVERED) << _ID_BITS | ID_MAX
+    return -1 if until_ms < 0 else ((until_ms + _DELIVERED) << _ID_BITS) | ID_MAX

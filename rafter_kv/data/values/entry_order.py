@@ -238,8 +238,8 @@ class EntryOrder(Order):
         if not self._index:
             index = self._index = [len(chunk) for chunk in self._chunks]
             for node in range(len(index)):
-                if node | node + 1 < len(index):
-                    index[node | node + 1] += index[node]
+                if node | (node + 1) < len(index):
+                    index[node | (node + 1)] += index[node]
         return self._index
 
     def _locate(self, position: int) -> tuple[int, int]:

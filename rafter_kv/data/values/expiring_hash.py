@@ -271,7 +271,7 @@ def first_packed_deadline(data: bytes) -> int:
         if end - at > 1:
             at += 1
         while at < end:
-            deadline_ms = deadline_ms << 8 | data[at]
+            deadline_ms = (deadline_ms << 8) | data[at]
             at += 1
         if deadline_ms and (not first_ms or deadline_ms < first_ms):
             first_ms = deadline_ms

@@ -20,7 +20,7 @@ CHUNK_IDS_MAX: Final = 128
 
 SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX: Final = (1 << SEQUENCE_BITS) - 1
-ID_MAX: Final = (1 << 2 * SEQUENCE_BITS) - 1
+ID_MAX: Final = (1 << (2 * SEQUENCE_BITS)) - 1
 
 _TRACKED_MAX: Final = 8
 """Shorter chunks are left to the garbage collector: most are emptied soon."""

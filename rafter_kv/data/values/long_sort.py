@@ -159,7 +159,7 @@ def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
     score: float = item[0]
     low, high = 0, len(scores)
     while low < high:
-        middle = low + high >> 1
+        middle = (low + high) >> 1
         if scores[middle] < score:
             low = middle + 1
         else:

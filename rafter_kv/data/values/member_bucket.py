@@ -26,7 +26,7 @@ _EQUAL_TAGS_MAX: Final = 12
 
 def tag_of(digest: bytes) -> str:
     """Return 15 bits of a member's xxh3 digest as a character, so that `str.find` can search."""
-    return chr(0x100 + (digest[0] << 7 | digest[1] >> 1))
+    return chr(0x100 + ((digest[0] << 7) | (digest[1] >> 1)))
 
 
 def _column_of(values: list[Any]) -> Any:  # noqa: ANN401 - see `MemberBucket`

@@ -9,14 +9,14 @@ FACTOR: Final = -4132994306676758123
 
 
 def _mixed(number: i64) -> i64:
-    return number ^ number >> 47 & 0x1FFFF
+    return number ^ ((number >> 47) & 0x1FFFF)
 
 
 def _word(data: bytes, begin: i64, end: i64) -> i64:
     word: i64 = 0
     while end > begin:
         end -= 1
-        word = word << 8 | data[end]
+        word = (word << 8) | data[end]
     return word
 
 
@@ -27,19 +27,19 @@ def murmur_word(data: bytes, seed: i64) -> i64:
     result depends on others.
     """
     size: i64 = len(data)
-    digest: i64 = seed ^ size * FACTOR
+    digest: i64 = seed ^ (size * FACTOR)
     at: i64 = 0
     while at + 8 <= size:
-        digest = (digest ^ _mixed(_word(data, at, at + 8) * FACTOR) * FACTOR) * FACTOR
-        digest = (digest >> 32 & 0xFFFFFFFF) << 32 | digest & 0xFFFFFFFF
+        digest = (digest ^ (_mixed(_word(data, at, at + 8) * FACTOR) * FACTOR)) * FACTOR
+        digest = (((digest >> 32) & 0xFFFFFFFF) << 32) | (digest & 0xFFFFFFFF)
         at += 8
     if at < size:
         digest = (digest ^ _word(data, at, size)) * FACTOR
     digest = _mixed(_mixed(digest) * FACTOR)
-    return (digest >> 32 & 0xFFFFFFFF) << 32 | digest & 0xFFFFFFFF
+    return (((digest >> 32) & 0xFFFFFFFF) << 32) | (digest & 0xFFFFFFFF)
 
 
 def murmur_hash_64a(data: bytes, seed: int) -> int:
     """Return the hash as an unsigned number. The seed is a signed one."""
     digest = murmur_word(data, seed)
-    return int(digest >> 32 & 0xFFFFFFFF) << 32 | int(digest & 0xFFFFFFFF)
+    return (int((digest >> 32) & 0xFFFFFFFF) << 32) | int(digest & 0xFFFFFFFF)

@@ -26,7 +26,7 @@ def unpack_registers(data: bytes, begin: int) -> bytes:
     """Return a byte for each 6 bits from an offset above 0 on, the lowest bits first."""
     # Overlapping words, each with four registers in its upper three bytes.
     words: NDArray[Any] = np.ndarray((len(data) - begin) // 3, _WORD, data, begin - 1, (3,)).copy()
-    words = words >> 8 & 0xFFF | words >> 4 & 0xFFF0000
+    words = ((words >> 8) & 0xFFF) | ((words >> 4) & 0xFFF0000)
     words += (words & 0x0FC00FC0) * 3  # shifts these bits by two
     return bytes(words.astype(_WORD, copy=False).data)
 
@@ -34,8 +34,8 @@ def unpack_registers(data: bytes, begin: int) -> bytes:
 def pack_registers(registers: bytes) -> bytes:
     """Reverse `unpack_registers`."""
     words: NDArray[Any] = np.frombuffer(registers, _WORD)
-    words = words & 0x003F003F | words >> 2 & 0x0FC00FC0
-    words = (words & 0xFFF | words >> 4 & 0xFFF000).astype(_WORD, copy=False)
+    words = (words & 0x003F003F) | ((words >> 2) & 0x0FC00FC0)
+    words = ((words & 0xFFF) | ((words >> 4) & 0xFFF000)).astype(_WORD, copy=False)
     return np.ndarray(len(words), _THREE_BYTES, words.data, 0, (4,)).tobytes()
 
 

@@ -61,7 +61,7 @@ def is_dense(data: bytes) -> bool:
 
 def count_of(data: bytes) -> int:
     """Return the number of items, which is below 65,536."""
-    return data[0] & 15 if data[0] < OF_LIST else data[1] << 8 | data[2]
+    return data[0] & 15 if data[0] < OF_LIST else (data[1] << 8) | data[2]
 
 
 def first_offset(data: bytes) -> int:
@@ -70,11 +70,11 @@ def first_offset(data: bytes) -> int:
 
 
 def _header(count: int) -> bytes:
-    return _BYTES[0x90 + count] if count < 16 else (_ARRAY_16 << 16 | count).to_bytes(3, "big")
+    return _BYTES[0x90 + count] if count < 16 else ((_ARRAY_16 << 16) | count).to_bytes(3, "big")
 
 
 def _dense_header(form: int, count: int, length: int) -> bytes:
-    return (form << 40 | count << 24 | length).to_bytes(_DENSE_HEADER_BYTES, "big")
+    return ((form << 40) | (count << 24) | length).to_bytes(_DENSE_HEADER_BYTES, "big")
 
 
 def end_of(data: bytes, at: i64) -> i64:
@@ -85,10 +85,10 @@ def end_of(data: bytes, at: i64) -> i64:
     size: i64 = _SIZES[kind]
     if size:
         return at + size
-    size = data[at + 1] << 8 | data[at + 2]
+    size = (data[at + 1] << 8) | data[at + 2]
     if kind == _BIN_16:
         return at + 3 + size
-    return at + 5 + (size << 16 | data[at + 3] << 8 | data[at + 4])
+    return at + 5 + ((size << 16) | (data[at + 3] << 8) | data[at + 4])
 
 
 def skip(data: bytes, at: i64, count: i64) -> i64:
@@ -102,14 +102,14 @@ def skip(data: bytes, at: i64, count: i64) -> i64:
 def _number_at(data: bytes, at: i64) -> i64:
     kind: i64 = data[at]
     if kind < _TINY:
-        return kind << 8 | data[at + 1]
+        return (kind << 8) | data[at + 1]
     if kind < _POSITIVE:
         return kind - _TINY
     value: i64 = 0
     end: i64 = at + (kind & 15)
     while at < end:
         at += 1
-        value = value << 8 | data[at]
+        value = (value << 8) | data[at]
     return value if kind < _NEGATIVE else -value
 
 
@@ -127,13 +127,13 @@ def score_at(data: bytes, at: i64) -> float:
     """Return an item that is a score. Compiled, this is several times faster than `struct`."""
     if data[at] != _DOUBLE:
         return float(int(_number_at(data, at)))
-    top: i64 = data[at + 1] << 8 | data[at + 2]
-    exponent: i64 = top >> 4 & 0x7FF
-    digits: i64 = top & 15 | (16 if exponent else 0)
+    top: i64 = (data[at + 1] << 8) | data[at + 2]
+    exponent: i64 = (top >> 4) & 0x7FF
+    digits: i64 = (top & 15) | (16 if exponent else 0)
     end: i64 = at + 9
     at += 3
     while at < end:
-        digits = digits << 8 | data[at]
+        digits = (digits << 8) | data[at]
         at += 1
     value = float(int(digits)) * _UNITS[exponent]
     return -value if top >> 15 else value
@@ -302,7 +302,7 @@ def has_longer(data: bytes, at: i64, length: i64) -> bool:
 def string_bytes(data: bytes, at: i64, strings: int, doubles: int) -> int:
     """Return the total length of all strings, which begin at an offset and are below 64 KiB."""
     if is_dense(data):
-        return data[3] << 16 | data[4] << 8 | data[5]
+        return (data[3] << 16) | (data[4] << 8) | data[5]
     end: i64 = len(data)
     total: int = end - at - 2 * strings - 9 * doubles
     if _BIN_16 in data:

@@ -131,7 +131,7 @@ class IndexedOrder(Order):
         return iter(self.between(0, len(self)))
 
     def _offset(self, position: int) -> int:
-        return self._begin + (self.offsets[2 * position] << 8 | self.offsets[2 * position + 1])
+        return self._begin + ((self.offsets[2 * position] << 8) | self.offsets[2 * position + 1])
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
         return self._position(float(entry[0]), entry[1])
@@ -175,9 +175,9 @@ class IndexedOrder(Order):
 
 def _moved(offsets: bytes, border: int, growth: int) -> bytes:
     """Add `growth` to the offsets from `border` on, all at once as the digits of one integer."""
-    ones = _ONES >> 16 * _LANES - 8 * len(offsets)
+    ones = _ONES >> (16 * _LANES - 8 * len(offsets))
     number = int.from_bytes(offsets, "big")
-    is_moved = number + ones * (0x8000 - border) >> 15 & ones
+    is_moved = ((number + ones * (0x8000 - border)) >> 15) & ones
     return (number + is_moved * growth).to_bytes(len(offsets), "big")
 
 

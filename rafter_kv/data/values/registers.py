@@ -102,8 +102,8 @@ def _dense(header: bytes, registers: bytes) -> bytes:
 def place_of(element: bytes) -> tuple[int, int]:
     """Return an element's register index and rank."""
     digest = murmur_hash_64a(element, _SEED)
-    rest = digest >> _INDEX_BITS | 1 << _COUNT_MAX
-    return digest & REGISTERS - 1, (rest & -rest).bit_length()
+    rest = (digest >> _INDEX_BITS) | (1 << _COUNT_MAX)
+    return digest & (REGISTERS - 1), (rest & -rest).bit_length()
 
 
 def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
@@ -128,8 +128,8 @@ def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
 
 
 def _register(value: bytes, index: int) -> int:
-    at, shift = _HEADER_BYTES + (6 * index >> 3), 6 * index & 7
-    return (value[at] | (value[at + 1] << 8 if shift > 2 else 0)) >> shift & 63
+    at, shift = _HEADER_BYTES + ((6 * index) >> 3), (6 * index) & 7
+    return ((value[at] | (value[at + 1] << 8 if shift > 2 else 0)) >> shift) & 63
 
 
 def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) -> bytes:
@@ -138,12 +138,12 @@ def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) ->
     packed = bytearray(value)
     grown = False
     for index, count in places:
-        at, shift = _HEADER_BYTES + (6 * index >> 3), 6 * index & 7
+        at, shift = _HEADER_BYTES + ((6 * index) >> 3), (6 * index) & 7
         pair = packed[at] | (packed[at + 1] << 8 if shift > 2 else 0)
-        if pair >> shift & 63 >= count:
+        if (pair >> shift) & 63 >= count:
             continue
         grown = True
-        pair = pair & ~(63 << shift) | count << shift
+        pair = (pair & ~(63 << shift)) | (count << shift)
         packed[at] = pair & 0xFF
         if shift > 2:
             packed[at + 1] = pair >> 8
@@ -204,9 +204,9 @@ def larger(some: bytes, others: bytes) -> bytes:
         return union
     a, b = int.from_bytes(some, "little"), int.from_bytes(others, "little")
     # The high bit of a byte stays where the register of `a` is at least as large.
-    kept = (a | _HIGH_BITS) - b & _HIGH_BITS
+    kept = ((a | _HIGH_BITS) - b) & _HIGH_BITS
     mask = kept - (kept >> 7)
-    return (b ^ (a ^ b) & mask).to_bytes(REGISTERS, "little")
+    return (b ^ ((a ^ b) & mask)).to_bytes(REGISTERS, "little")
 
 
 def count_of(value: bytes) -> int:
@@ -227,16 +227,16 @@ def _cached_estimate(value: bytes) -> int:
     zeros: i64 = 0
     seen: i64 = 0
     for at in range(i64(_HEADER_BYTES), i64(_DENSE_BYTES), 3):
-        word = i64(value[at]) | i64(value[at + 1]) << 8 | i64(value[at + 2]) << 16
+        word = i64(value[at]) | (i64(value[at + 1]) << 8) | (i64(value[at + 2]) << 16)
         seen |= word
         total += (
             (_SCALE >> (word & 63))
-            + (_SCALE >> (word >> 6 & 63))
-            + (_SCALE >> (word >> 12 & 63))
+            + (_SCALE >> ((word >> 6) & 63))
+            + (_SCALE >> ((word >> 12) & 63))
             + (_SCALE >> (word >> 18))
         )
         # A top bit survives where a register is 0; the product adds up the four.
-        zeros += ((_TOP_BITS - word & _TOP_BITS) >> 5) * (_TOP_BITS >> 5) >> 18 & 7
+        zeros += (((((_TOP_BITS - word) & _TOP_BITS) >> 5) * (_TOP_BITS >> 5)) >> 18) & 7
     if not seen & _TOP_BITS:  # no register is above 31, so the sum is exact
         return _estimate(int(total - zeros * _SCALE) / _SCALE, zeros)
     return estimate(registers_of(value))
@@ -249,7 +249,7 @@ def _power_sum(registers: bytes) -> float:
         count = registers[at]
         if count > _EXACT_COUNT_MAX:
             break
-        scaled += _SCALE >> count & _SCALE - 1
+        scaled += (_SCALE >> count) & (_SCALE - 1)
     else:
         return scaled / _SCALE
     total = REGISTERS * _tau(1 - registers.count(_COUNT_MAX + 1) / REGISTERS)

@@ -57,7 +57,7 @@ class SparseRegisters:
             elif head < 0x40:
                 span = head + 1
             elif at + 1 < len(runs):
-                span = ((head & 0x3F) << 8 | runs[at + 1]) + 1
+                span = (((head & 0x3F) << 8) | runs[at + 1]) + 1
             else:
                 break
             if index < register + span:
@@ -81,10 +81,10 @@ class SparseRegisters:
         """Raise one register of the run at `at`; `before` is the run where joining begins."""
         runs = self.runs
         head = runs[at]
-        old = (head >> 2 & 31) + 1 if head >= 0x80 else 0
+        old = ((head >> 2) & 31) + 1 if head >= 0x80 else 0
         if old >= value:
             return 0
-        changed = bytes([0x80 | value - 1 << 2])
+        changed = bytes([0x80 | ((value - 1) << 2)])
         if offset:
             changed = _run(old, offset) + changed
         if offset < span - 1:
@@ -98,9 +98,9 @@ class SparseRegisters:
 
 def _run(value: int, length: int) -> bytes:
     if value:
-        return bytes([0x80 | value - 1 << 2 | length - 1])
+        return bytes([0x80 | ((value - 1) << 2) | (length - 1)])
     if length > _SHORT_RUN_MAX:
-        return bytes([0x40 | length - 1 >> 8, length - 1 & 0xFF])
+        return bytes([0x40 | ((length - 1) >> 8), (length - 1) & 0xFF])
     return bytes([length - 1])
 
 
@@ -116,7 +116,7 @@ def _joined(runs: bytes, at: int) -> bytes:
         if at + 1 < len(runs) and runs[at + 1] >> 2 == head >> 2:
             length = (head & 3) + (runs[at + 1] & 3) + 2
             if length <= _VALUES_RUN_MAX:
-                runs = runs[:at] + bytes([head & 0xFC | length - 1]) + runs[at + 2 :]
+                runs = runs[:at] + bytes([(head & 0xFC) | (length - 1)]) + runs[at + 2 :]
                 continue
         at += 1
     return runs
@@ -131,12 +131,12 @@ def nonzero(runs: bytes) -> list[tuple[int, int]]:
         at += 1
         if head >= 0x80:
             for _ in range((head & 3) + 1):
-                found.append((register, (head >> 2 & 31) + 1))
+                found.append((register, ((head >> 2) & 31) + 1))
                 register += 1
         elif head < 0x40:
             register += head + 1
         else:
-            register += ((head & 0x3F) << 8 | (runs[at] if at < len(runs) else 0)) + 1
+            register += (((head & 0x3F) << 8) | (runs[at] if at < len(runs) else 0)) + 1
             at += 1
     if register != REGISTERS:
         raise CorruptError(f"{register} registers, and not {REGISTERS}")
@@ -151,13 +151,13 @@ def power_sum(runs: bytes, scale: int) -> tuple[int, int]:
         at += 1
         if head >= 0x80:
             for _ in range((head & 3) + 1):
-                total += scale >> (head >> 2 & 31) + 1
+                total += scale >> (((head >> 2) & 31) + 1)
                 count += 1
                 register += 1
         elif head < 0x40:
             register += head + 1
         else:
-            register += ((head & 0x3F) << 8 | (runs[at] if at < len(runs) else 0)) + 1
+            register += (((head & 0x3F) << 8) | (runs[at] if at < len(runs) else 0)) + 1
             at += 1
     if register != REGISTERS:
         raise CorruptError(f"{register} registers, and not {REGISTERS}")

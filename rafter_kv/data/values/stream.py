@@ -477,7 +477,7 @@ def _halves(entry_id: int) -> tuple[int, int]:
 
 def _joined(ms: int, sequence: int) -> int:
     """Combine milliseconds and sequence into an ID. Raises ValueError if they are invalid."""
-    entry_id = ms << SEQUENCE_BITS | sequence
+    entry_id = (ms << SEQUENCE_BITS) | sequence
     if not (0 <= sequence <= SEQUENCE_MAX and 0 <= entry_id <= ID_MAX):
         raise ValueError(f"{ms!r}-{sequence!r} is no ID")
     return entry_id

@@ -312,7 +312,7 @@ class Table:
             depth = self._round.bit_length() - (0 if is_split else 1)
             width = PLACE_BITS - depth
             bucket = self._bucket(number)
-            begin = position >> width << width
+            begin = (position >> width) << width
             if begin == position and len(found) + bucket.count <= count:
                 found += bucket.keys()
                 position = begin + (1 << width)
@@ -329,7 +329,7 @@ class Table:
                 found.append(member)
                 last = place
             position = begin + (1 << width)
-        return position & (1 << PLACE_BITS) - 1, found
+        return position & ((1 << PLACE_BITS) - 1), found
 
     def fork(self) -> Table:
         """Return a table with the same members, to be changed instead of this one."""
@@ -603,7 +603,7 @@ def _parts(bucket: MemberBucket) -> Iterator[list[Any]]:
 
 def _power_below(count: int) -> int:
     """Return the largest power of two that is not above `count`."""
-    return 1 << count.bit_length() - 1
+    return 1 << (count.bit_length() - 1)
 
 
 class TableCollection(Collection):

@@ -111,7 +111,7 @@ class _Draft:
             raise _no_rule(word)
         elif keys := _KEY_RULE.fullmatch(rule):
             letters = (keys[1] or b"RW").upper()
-            access = READ * (b"R" in letters) | WRITE * (b"W" in letters)
+            access = (READ * (b"R" in letters)) | (WRITE * (b"W" in letters))
             self.patterns[keys[2]] = self.patterns.get(keys[2], 0) | access
         elif sign == b"&" and rest:
             self.channels[rest] = None

@@ -125,7 +125,7 @@ def _all_groups(status: ClusterStatus) -> list[Replicas]:
     joined |= up
     up -= {number_of(row.get("id")) for row in status.nodes if row.get("sick")}
     voters = {*map(number_of, _items(status, "system_voters"))}
-    found = [Replicas(0, voters or joined, (voters or joined) & up - damaged, bool(voters))]
+    found = [Replicas(0, voters or joined, (voters or joined) & (up - damaged), bool(voters))]
     for group in status.groups:
         damaged = {
             number_of(row.get("node"))

@@ -28,12 +28,12 @@ class ClosedPort(NamedTuple):
 
     def pack(self) -> int:
         """Return it as one word, which is never 0."""
-        return self.source << 32 | self.node << 16 | self.shard
+        return (self.source << 32) | (self.node << 16) | self.shard
 
     @classmethod
     def unpack(cls, word: int) -> ClosedPort:
         """Reverse `pack`."""
-        return cls(word >> 32, word >> 16 & 0xFFFF, word & 0xFFFF)
+        return cls(word >> 32, (word >> 16) & 0xFFFF, word & 0xFFFF)
 
 
 class WatchedLinks(Protocol):

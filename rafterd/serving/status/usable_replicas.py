@@ -51,7 +51,7 @@ def judge_group(planned: Replicas, rows: Rows, up: set[int], full: Collection[in
     voters = _voters(rows)
     members, is_exact = voters or planned.members, bool(voters) or planned.is_exact
     damaged = {node for node, row in rows.items() if row["state"] == GroupState.DAMAGED}
-    live = (members & up - damaged) if voters else planned.healthy
+    live = (members & (up - damaged)) if voters else planned.healthy
     behind, lacking = lagging(rows), unindexed(rows)
     usable = {
         node

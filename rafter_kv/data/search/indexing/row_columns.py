@@ -70,7 +70,7 @@ class RowColumn:
 
     def _vacate(self, number: int) -> None:
         place = number >> self._bits
-        if not self.present.range_cardinality(place << self._bits, place + 1 << self._bits):
+        if not self.present.range_cardinality(place << self._bits, (place + 1) << self._bits):
             self._blocks[place] = self._empty
 
     def _row_of(self, number: int) -> int:

@@ -135,7 +135,7 @@ class SignBlock:
         octets = self._bits.take(columns, 1).T.copy()
         for position in range(8):
             bit, some = np.uint8(0x80 >> position), np.flatnonzero(rows % 8 == position)
-            octets[places[some]] = octets[places[some]] & ~bit | signs[some] * bit
+            octets[places[some]] = (octets[places[some]] & ~bit) | (signs[some] * bit)
         self._bits[:, columns] = octets.T
         squares = np.einsum("ij,ij->i", offsets, offsets)
         self._lengths[rows] = np.sqrt(squares)

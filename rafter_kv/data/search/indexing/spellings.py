@@ -75,8 +75,8 @@ def _distances(letters: Array, places: Array, length: int) -> Array:
         equal = places.take(row, mode="clip")
         kept = (((equal & rises) + rises) ^ rises) | equal | falls
         gains, losses = falls | ~(kept | rises), rises & kept
-        distances += gains >> last & _ONE
-        distances -= losses >> last & _ONE
-        gains = gains << _ONE | _ONE
-        rises, falls = losses << _ONE | ~(kept | gains), gains & kept
+        distances += (gains >> last) & _ONE
+        distances -= (losses >> last) & _ONE
+        gains = (gains << _ONE) | _ONE
+        rises, falls = (losses << _ONE) | ~(kept | gains), gains & kept
     return distances

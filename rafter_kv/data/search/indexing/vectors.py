@@ -55,7 +55,7 @@ def vector_of_numbers(numbers: Array, form: VectorFormat) -> Array | None:
         if form.element != b"BFLOAT16":
             return vector_of_blob(numbers.astype(_BLOB_TYPES[form.element]).tobytes(), form)
         bits = numbers.astype(np.float32).view(np.uint32)
-    rounded = (bits + 0x7FFF + (bits >> 16 & 1)) >> 16
+    rounded = (bits + 0x7FFF + ((bits >> 16) & 1)) >> 16
     return vector_of_blob(rounded.astype("<u2").tobytes(), form)
 
 

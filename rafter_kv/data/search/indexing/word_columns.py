@@ -175,7 +175,7 @@ class TextColumn(WordColumn):
                 for word_id, count in items:
                     self.vocabulary.postings[word_id].add(number)
                     for digit in range((count - 1).bit_length()):
-                        if count - 1 >> digit & 1:
+                        if ((count - 1) >> digit) & 1:
                             self._repeating(word_id, digit).add(number)
                 yield len(items)
         unused, self._unused = self._unused, set()
@@ -187,12 +187,12 @@ class TextColumn(WordColumn):
         sequences = [self._sequences[number] for number in numbers]
         ids = np.frombuffer(b"".join(sequences), np.uint32).astype(np.int64)
         owners = np.repeat(numbers, [len(each) // ID_BYTES for each in sequences])
-        pairs, counts = np.unique((ids << 32 | owners)[ids != GAP], return_counts=True)
+        pairs, counts = np.unique(((ids << 32) | owners)[ids != GAP], return_counts=True)
         self.records += len(pairs)
         yield cost_of(16 * len(ids))
         yield from _adding_pairs(pairs, self.vocabulary.postings.__getitem__)
         for digit in range(int(counts.max(initial=1) - 1).bit_length()):
-            repeated = pairs[(counts - 1 >> digit & 1).astype(bool)]
+            repeated = pairs[(((counts - 1) >> digit) & 1).astype(bool)]
             yield from _adding_pairs(repeated, partial(self._repeating, digit=digit))
 
     def _repeating(self, word_id: int, digit: int) -> BitMap:

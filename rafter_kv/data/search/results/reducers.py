@@ -130,7 +130,7 @@ class _Moments(Accumulator):
         shift = _SCALE_BITS + 1 - denominator.bit_length()
         self._sum += numerator << shift
         if self.reducer.function == b"STDDEV":
-            self._squares += numerator * numerator << 2 * shift
+            self._squares += (numerator * numerator) << (2 * shift)
 
     def value(self) -> Value:
         count, function = self._count, self.reducer.function
@@ -140,7 +140,9 @@ class _Moments(Accumulator):
             if function != b"STDDEV":
                 return self._sum / ((count or 1 if function == b"AVG" else 1) << _SCALE_BITS)
             spread = count * self._squares - self._sum * self._sum
-            return math.sqrt(spread / (count * (count - 1) << 2 * _SCALE_BITS)) if spread else 0.0
+            return (
+                math.sqrt(spread / ((count * (count - 1)) << (2 * _SCALE_BITS))) if spread else 0.0
+            )
         except OverflowError:
             return -math.inf if self._sum < 0 and function != b"STDDEV" else math.inf
 

@@ -68,7 +68,7 @@ class PageBucket:
         pages = self.pages.copy()
         last = len(pages) - 1
         if last:  # its records may also be in its sibling
-            bit = 1 << last.bit_length() - 1
+            bit = 1 << (last.bit_length() - 1)
             pages[last - bit] = split_by_code(pages[last - bit], bit)[0]
         return pages
 
@@ -134,7 +134,7 @@ class PageBucket:
     def _merge(self) -> None:
         pages, deadlines, last = self.pages, self.deadlines, len(self.pages) - 1
         self.mask = (1 << last.bit_length()) - 1
-        index = last & self.mask >> 1
+        index = last & (self.mask >> 1)
         pages[index] += pages[last]  # first: see `copy_pages`
         pages.pop()
         deadlines.set(index, min(deadlines.get(index), deadlines.get(last)))
@@ -150,7 +150,7 @@ _NO_BUCKETS: Final = [_NO_PAGES] * BUCKET_COUNT
 def page_index(code: int, mask: int, page_count: int) -> int:
     """Return the page of a code. `mask` is the smallest 2**n - 1 that is at least `page_count`."""
     index = code & mask
-    return index if index < page_count else code & mask >> 1
+    return index if index < page_count else code & (mask >> 1)
 
 
 class PageTable:
