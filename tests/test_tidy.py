@@ -11,6 +11,7 @@ import graphlib
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,8 @@ LINE_COLUMNS_MAX = 100
 
 FORBIDDEN_MODULES = {"pickle", "cPickle", "dill", "marshal", "shelve", "yaml"}
 FORBIDDEN_CALLS = {"eval", "exec", "__import__"}
+
+BIT_OPERATORS = {ast.LShift, ast.RShift, ast.BitAnd, ast.BitOr, ast.BitXor}
 
 CORE_THIRD_PARTY = {"msgpack", "mypy_extensions", "xxhash"}
 CORE_FORBIDDEN = {
@@ -127,6 +130,31 @@ def forbidden_words(source: str) -> list[str]:
         for call in calls
         if isinstance(call.func, ast.Name) and call.func.id in FORBIDDEN_CALLS
     ]
+
+
+def unclear_precedence(source: str) -> list[str]:
+    """Complain of a shift or a bitwise operator that meets another operator without parentheses.
+
+    Few readers know that `a << b - 1 & c` means `(a << (b - 1)) & c`.
+    """
+    return [
+        f"line {operand.lineno}: put parentheses around {ast.unparse(operand)}"
+        for node in nodes_of(source)
+        if isinstance(node, ast.BinOp)
+        for operand in _bare_operands(node)
+        if len(operators := {type(node.op), type(operand.op)}) == 2 and operators & BIT_OPERATORS
+    ]
+
+
+def _bare_operands(node: ast.BinOp) -> Iterator[ast.BinOp]:
+    """Yield the operands that are operations themselves and have no parentheses around them."""
+    # The extent of an operation includes the parentheses of its operands, but not its own.
+    for operand, edge in (
+        (node.left, attrgetter("lineno", "col_offset")),
+        (node.right, attrgetter("end_lineno", "end_col_offset")),
+    ):
+        if isinstance(operand, ast.BinOp) and edge(operand) == edge(node):
+            yield operand
 
 
 def _imports(source: str) -> Iterator[tuple[int, str]]:
@@ -342,6 +370,7 @@ def test_modules_keep_the_rules(module: Path) -> None:
     assert long_parts(source) == []
     assert missing_docstrings(source) == []
     assert forbidden_words(source) == []
+    assert unclear_precedence(source) == []
     assert unnamed_events(source) == []
     # A package says what it exports; in a module, private names begin with an underscore.
     assert module.name == "__init__.py" or "\n__all__ = " not in source
@@ -459,6 +488,10 @@ def test_every_package_is_typed() -> None:
         (forbidden_words, "from yaml import load"),
         (forbidden_words, "def f():\n    import marshal as m"),
         (forbidden_words, "print(eval(x))"),
+        (unclear_precedence, "a << b - 1"),
+        (unclear_precedence, "a >> 8 & 255"),
+        (unclear_precedence, "(a + 1) * (b) & c"),
+        (unclear_precedence, "f(a\n  | (b) << (8))"),
         (impure_core, "import time"),
         (impure_core, "from os import path"),
         (impure_core, "import asyncio.streams"),
@@ -491,6 +524,7 @@ def test_a_rule_finds_violations(rule: Callable[[str], list[str]], source: str) 
         (missing_docstrings, ""),
         (missing_docstrings, '"""M."""\ndef _f(): ...\nclass _C:\n    def f(self): ...'),
         (forbidden_words, "os.execv(a, b); literal_eval(c); text = 'pickle'"),
+        (unclear_precedence, "(a << (b - 1)) & c; a | b | (c << 8); a + b * c; x: A | B | None"),
         (impure_core, "import random\ndef f(g: random.Random): ...\nfrom . import log"),
         (impure_core, "import msgpack, xxhash, enum\nfrom rafter_core.log import Log"),
         (unnamed_events, "logger = logging.getLogger(f'rafter.{__name__}')"),
