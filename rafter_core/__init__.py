@@ -19,7 +19,7 @@ A driver owns one `RawNode` per group and runs this loop, all on one task:
    are durable here already, so this may overlap with storing the same Ready. A proposal succeeded
    when the entry applied at its index has its term; if another entry is applied there, it is lost.
    Decode entries that change the membership with `conf_change.decode`, and call
-   `apply_conf_change`. The membership that it returns belongs in every later snapshot.
+   `apply_conf_change` and `sync_commit`. The membership belongs in every later snapshot.
 7. **Serve reads**: each of `read_states` once its index is applied.
 8. Go on with 2: there may be more work now.
 

@@ -36,8 +36,8 @@ class Ready:
       Ready. Entries replace any stored entry at or after `entries[0].index`. A snapshot replaces
       the whole log and the whole state machine. None / empty: nothing to persist.
     - `must_sync`: hard state and entries must be synced to the disk before this Ready counts as
-      durable. A change of the commit index alone needs no sync, since it can be learned again. A
-      snapshot must be synced in any case.
+      durable. A change of the commit index alone needs no sync, since it can be learned again;
+      but see `RawNode.sync_commit`. A snapshot must be synced in any case.
     - `messages`: asynchronous mode: send at once, in parallel with the writing. Synchronous mode:
       send after the writing.
     - `messages_after_sync`: asynchronous mode only: send once this Ready *and every earlier one*

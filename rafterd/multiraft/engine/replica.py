@@ -618,6 +618,7 @@ class Replica:
             return  # a snapshot has overtaken it, and brings its own
         change = decode(entry.kind, entry.payload)
         self.node.apply_conf_change(change)
+        self.node.sync_commit(entry.index)
         self._membership_index = entry.index
         self._publish_voters()
         if change.context:

@@ -11,6 +11,7 @@ from rafter_core import (
     HardState,
     MessageKind,
 )
+from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafterd.multiraft.counters import GroupCounter
 from tests.daemon.engine_bench import (
     ELECTION_TIMEOUT_TICKS,
@@ -50,6 +51,28 @@ def test_a_vote_leaves_only_after_its_sync_returned(tmp_path: Path) -> None:
         assert bench.events == ["sync", "synced", "flush"]
         bench.close()
         assert read_back(tmp_path)[0] == HardState(4, 2, 0)
+
+    run(main())
+
+
+def test_a_restart_does_not_bring_back_a_removed_member(tmp_path: Path) -> None:
+    async def main() -> None:
+        bench = EngineBench(tmp_path, members=(1, 2))
+        await bench.lead()
+        removal = ConfChange((Change(ChangeKind.REMOVE_NODE, 2),))
+        bench.replica().node.propose_conf_change(removal)
+        bench.engine.mark(bench.replica())
+        await bench.settle()
+        bench.acknowledge()
+        await bench.settle()
+        assert bench.replica().members == (1,)
+        bench.close()
+
+        bench = EngineBench(tmp_path, members=(1, 2))
+        await bench.settle()
+        assert bench.replica().members == (1,)
+        assert not bench.events, "a replayed change needs no write, so a full disk does not stop it"
+        bench.close()
 
     run(main())
 
