@@ -2,12 +2,25 @@
 
 import json
 import re
+import shutil
+import subprocess
 
 import pytest
 from mkdocs.exceptions import Abort
 
 from tools.manual.markup import ROOT
 from tools.manual.site import INDEX, build_site, navigation
+
+SEARCH = """
+const fs = require("fs"), vm = require("vm"), read = (name) => fs.readFileSync(name, "utf8");
+const worker = vm.createContext({console: {log() {}}, postMessage() {}});
+worker.importScripts = (name) => vm.runInContext(read(name), worker);
+worker.importScripts("worker.js");
+worker.onJSONLoaded.call({responseText: read("search_index.json")});
+const pages = (query) => worker.search(query).map((found) => found.location.split("#")[0]);
+console.log(JSON.stringify(process.argv.slice(1).map((query) => [...new Set(pages(query))])));
+"""
+"""Runs the site's search as a browser's worker does, and prints the pages for each argument."""
 
 
 def build(root, page):
@@ -48,3 +61,12 @@ def test_a_page_that_is_written_for_github_keeps_its_links_and_tables(tmp_path):
     assert "<code>f[0](x)</code>" in page
     assert "<td><code>x | y</code></td>" in page
     assert "hello" in (tmp_path / "site/repository/example.py.html").read_text()
+
+
+@pytest.mark.skipif(shutil.which("node") is None, reason="node is not installed")
+def test_the_search_finds_names_as_the_pages_write_them(tmp_path):
+    names = ["client.listen", "--full-every", "loading:1"]
+    build(tmp_path, " ".join(f"`{name}`" for name in names))
+    command = ["node", "--eval", SEARCH, "--", *names, "listen", "peer.absent"]
+    printed = subprocess.check_output(command, cwd=tmp_path / "site/search")
+    assert json.loads(printed) == [["page.html"]] * 4 + [[]]

@@ -44,6 +44,18 @@ def build_site(root: Path, target: Path) -> None:
         )
         config.mdx_configs["toc"]["slugify"] = _anchor
         build(config)
+    _split_queries(target / "search" / "worker.js")
+
+
+def _split_queries(worker: Path) -> None:
+    """Make the search split a query into words, as it has split the pages.
+
+    MkDocs passes it to lunr's query parser, which keeps `client.listen` as one word that no page
+    has, and takes the dashes of `--keep` and the colon of `loading:1` for operators.
+    """
+    before, after = worker.read_text("utf-8").split("index.search(query)")
+    search = "index.query(function (words) { words.term(lunr.tokenizer(query)); })"
+    worker.write_text(before + search + after, "utf-8")
 
 
 def navigation(index: str) -> list[dict[str, list[dict[str, str]]]]:
@@ -118,4 +130,4 @@ if __name__ == "__main__":
         build_site(ROOT, ROOT / "build" / "site")
     except Abort as error:
         sys.exit(error.message)
-    sys.stdout.write("To read and search it: python -m http.server -b 127.0.0.1 -d build/site\n")
+    sys.stdout.write("To read and search it: python3 -m http.server -b 127.0.0.1 -d build/site\n")
