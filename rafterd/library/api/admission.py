@@ -1,4 +1,45 @@
-"""Takes each replica through its life cycle, and decides whose Raft messages it accepts."""
+"""Takes each replica of a library node through its life cycle, and decides whom it listens to.
+
+Library nodes have no central map of their groups. A program can delete a group and use its number
+again, recover it on one node, or lose a disk, all while other nodes are away. Raft is not safe if
+replicas of different groups talk, or if one votes again after it has lost its log. So each node
+keeps a *record* of each group, and tells its peers (`catalog/records.py`).
+
+- The *identity* in a record tells groups with the same number apart.
+- A replica has an *ID in Raft*. For an initial member of `open_group` that is the node's ID; any
+  other replica draws a random one. A node is *retired* in a group once it has lost the replica that
+  had its own ID.
+- `Replica.admitted` has the IDs whose Raft messages a replica accepts. While its own ID is missing
+  there, it is passive: it does not even campaign.
+
+Whenever there is news about a group, `review` merges it into the record, and takes the first step
+that applies:
+
+1. The group was deleted: delete the replica.
+2. The replica was moved to another node: drop its files.
+3. The replica is not open: only note whether another group with this number prevails.
+4. Another group prevails, or the replica has the ID of a retired node: *give way*. An empty replica
+   is replaced by one with a new ID. One that has data is stopped.
+5. A new replica has an *obstacle*, such as an initial member that has not opened the group: wait.
+6. Otherwise admit it, and the peers' replicas that have the same identity.
+
+Invariants:
+
+- Only replicas with equal identities are admitted. A peer that uses its node's ID must also have
+  the data directory that this node trusts.
+- Giving way never discards log entries. The operator decides that, with `rebuild_group`.
+- A group has at most one change in progress here. Its replica is passive from the decision on, and
+  the group is reviewed again once the change has succeeded.
+
+Example: nodes 1, 2 and 3 call `open_group` with these three as members. The replica on node 1 is
+"waiting for nodes 2,3 to open the group", since either of them might already have its data. Once
+both report an open replica with the same identity, it admits {1, 2, 3}, and an election follows.
+Later node 3 loses its disk and is replaced. It opens the group with the ID 3 again, which its peers
+do not admit, and learns from them that it is retired. Its empty replica gives way to one with a
+random ID, which has never voted, and which the leader can add as a new member.
+
+docs/internals/library.md has the stages of a replica, and the rules for which group prevails.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +81,11 @@ def other_members(found: Iterable[int], given: Iterable[int]) -> str:
 
 
 class Admission:
-    """Use it on the node's loop. `peers` are the configured nodes."""
+    """Reviews the groups of one node. Use it on the node's loop.
+
+    `peers` are the configured nodes. `tell` reports a stopped replica to the program, and
+    `on_changed` asks for a review of some groups.
+    """
 
     def __init__(
         self,
@@ -136,6 +181,7 @@ class Admission:
             self._admit(replica, record, same)
 
     def _review_closed(self, group: int, record: GroupRecord, better: GroupRecord | None) -> None:
+        """Update the record of a group without an open replica. `better` prevails, if any does."""
         replicas = self._replicas
         if better is not None and record.is_started:
             self._gossip.put(group, replace(record, is_abandoned=True))
@@ -152,7 +198,10 @@ class Admission:
         return {n: each for n, each in found.items() if self._gossip.is_up(n) and n not in closed}
 
     def _gives_way(self, group: int, record: GroupRecord, better: GroupRecord | None) -> bool:
-        """Replace an empty replica that must not vote, or stop one that has data."""
+        """Replace or stop a replica that must not take part; return False if it may.
+
+        `better` is the record of another group that prevails, if there is one.
+        """
         node = self._node
         is_retired = node in record.retired or self._gossip.has_other_disk(node)
         if better is None and not (is_retired and record.replica == node):
@@ -185,6 +234,10 @@ class Admission:
             self._change(group, partial(self._stop, group, reason))
 
     def _admit(self, replica: Replica, record: GroupRecord, same: dict[int, GroupRecord]) -> None:
+        """Let a replica take part, unless it is new and must wait; renew whom it listens to.
+
+        `same` has the records of the peers whose group has the same identity, by node.
+        """
         gossip, group = self._gossip, replica.group
         before = replica.admitted or set()
         if not before and (reason := self._obstacle(group, record, same)):
@@ -234,11 +287,13 @@ class Admission:
     def _obstacle(self, group: int, record: GroupRecord, same: Collection[int]) -> str:
         """Return why a replica must not begin its group yet, or an empty string."""
         if record.is_started:
+            # A group that was just recovered here is void if the others had removed this replica.
+            # It could commit alone, so it first gives them the time to say so.
             is_alone = record.source is not None and record.members.voters == (record.replica,)
             return self._waiting_for(self._gossip.is_unheard, self._peers) if is_alone else ""
         others = {*record.identity.members} - {self._node}
         if record.replica not in (record.identity.founder, self._node):
-            return ""
+            return ""  # it is no initial voter, and does nothing until a leader adds it
         strangers = others & self._host.exchanger.nodes_forgetting_us()
         if strangers and self._replicas.openings[group].members is None:
             return f"nodes {listed(strangers)} do not know this node: call Group.add there"
@@ -307,7 +362,10 @@ class Admission:
         await self._replicas.stop(group)
 
     def _change(self, group: int, change: Callable[[], Awaitable[None]]) -> None:
-        """Silence a replica now, and change it soon unless the program does so first."""
+        """Make a replica passive now, and run `change` in a task.
+
+        The change is skipped if the program has closed or replaced the replica by then.
+        """
         engine, catalog = self._host.engine, self._gossip.catalog
         replica, own_id = engine.replicas.get(group), catalog.groups[group].replica
         if replica is not None:
