@@ -21,7 +21,7 @@ import uvloop
 from bench.figures import Figure, show
 from bench.idle import usage_of
 from rafterd.shard.gateway.services import GatewayServices
-from rafterd.supervisor.node import raise_descriptor_limit
+from rafterd.supervisor.forking import raise_descriptor_limit
 from tests.cluster.gateways import running_gateway
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.daemon.shard.gateway.kit import Connection, embedded_gateway
@@ -46,13 +46,20 @@ def leader_of(cluster: Cluster) -> Node:
 
 
 def memory_megabytes(gateway: Node) -> float:
-    """Return the memory of both processes, with their code, as on a machine without nodes."""
+    """Return the memory of both processes, with their code, as on a machine without nodes.
+
+    Only the pages that the shard has inherited count once. Code that both run counts twice.
+    """
     assert gateway.process is not None
-    kilobytes = 0
-    for pid, fields in (gateway.process.pid, "Rss"), (gateway.shard_pids()[0], r"Private_\w+"):
-        text = Path(f"/proc/{pid}/smaps_rollup").read_text()
-        kilobytes += sum(map(int, re.findall(rf"(?m)^{fields}: +(\d+)", text)))
-    return kilobytes * 1024 / 1e6
+    supervisor, shard = map(kilobytes_of, (gateway.process.pid, *gateway.shard_pids()))
+    own = shard["Private_Dirty"] + shard["Rss"] - shard["Anonymous"]
+    return (supervisor["Rss"] + own) * 1024 / 1e6
+
+
+def kilobytes_of(pid: int) -> dict[str, int]:
+    """Return the sums of /proc/PID/smaps."""
+    text = Path(f"/proc/{pid}/smaps_rollup").read_text()
+    return {name: int(size) for name, size in re.findall(r"(\w+): +(\d+) kB", text)}
 
 
 def latency_ms(node: Node) -> float:

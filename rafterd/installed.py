@@ -7,7 +7,10 @@ from collections.abc import Callable
 from functools import partial
 from importlib import import_module
 
-_COMMANDS = {"rafterd": ("rafterd.main", "main"), "rafter_cli": ("rafter_kv.tools.cli", "cli")}
+_COMMANDS = {
+    "rafterd": ("rafterd.main", "main"),
+    "rafter_cli": ("rafter_kv.tools.cli.commands", "cli"),
+}
 """By command: the module whose `main` runs it, and the name of its click group there."""
 LIBRT_SERIES = "0.17"
 """The releases of librt, the runtime of compiled modules, that pyproject.toml admits."""

@@ -6,14 +6,11 @@ for data of a newer version.
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
-import resource
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -27,7 +24,6 @@ from rafter_storage.identity import Identity, OtherIdentityError
 from rafter_storage.layout_writer import ReshardingProgress
 from rafter_storage.runs import begin_run
 from rafter_storage.shard_count import apply_shard_count
-from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
 from rafterd.boot import EXIT_FAILURE, EXIT_NEEDS_OPERATOR
 from rafterd.cluster_settings.files import change_files, read_files
@@ -35,9 +31,9 @@ from rafterd.cluster_settings.resets import take_reset
 from rafterd.config.check import listening_ports
 from rafterd.config.default_shards import default_shards
 from rafterd.config.loading import LoadedConfig
-from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
+from rafterd.config.maxmemory import with_maxmemory
 from rafterd.config.schema import SETTINGS, Config
-from rafterd.config.secret_file import PasswordError, UsersError, with_password
+from rafterd.config.secret_file import with_password
 from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
 from rafterd.config.warnings import config_warnings, founding_warnings
@@ -48,11 +44,16 @@ from rafterd.supervisor.bootstrap import (
     Probation,
     with_stored_groups,
 )
+from rafterd.supervisor.forking import (
+    REFUSALS,
+    import_shard,
+    prepare_to_fork,
+    raise_descriptor_limit,
+)
 from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.notify import Notifier, watchdog_seconds
 from rafterd.supervisor.ports import (
-    PortError,
     check_ports_are_free,
     clear_unix_socket,
     open_listener,
@@ -71,21 +72,6 @@ REPORT_SECONDS = 5.0
 """Time between two reports of the progress."""
 EXTENSION_SECONDS = 60.0
 """How much more time the start asks for, at each report: far more than REPORT_SECONDS."""
-
-
-def import_shard() -> RunShard:
-    """Import the code of the shards before the first fork, so that they share its memory."""
-    from rafter_kv.data.rdb.checksum import crc64
-    from rafterd.shard.main import run_shard
-
-    crc64(b"")  # imports its library
-    return run_shard
-
-
-REFUSALS: Final = (
-    StorageError, PortError, TlsError, PasswordError, UsersError, MaxmemoryError
-)  # fmt: skip
-"""The exceptions that abort a start with a message."""
 
 
 def run_node(
@@ -178,10 +164,7 @@ def _serve(
         take_reset(directory.path, shared)
         return probation.poll(shared)
 
-    # Garbage collections write to every object that they visit. Frozen objects are skipped, so the
-    # shards keep sharing their pages with the supervisor.
-    gc.collect()
-    gc.freeze()
+    prepare_to_fork()
     status = supervisor.run(poll)
     if not probation.has_stood_down:
         logger.info(LogEvent("node stopped", status=status))
@@ -249,15 +232,6 @@ def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedS
 def _complete(config: Config) -> Config:
     """Complete the configuration with values from files and from the system."""
     return with_maxmemory(with_password(config))
-
-
-def raise_descriptor_limit() -> None:
-    """Raise the limit of open files to the hard limit: each client needs a descriptor."""
-    _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    except (OSError, ValueError) as error:
-        logger.warning(LogEvent("cannot raise limit of open files", error=error))
 
 
 def _refuse(reason: Exception | str) -> int:

@@ -1,5 +1,1 @@
-"""rafter-cli. `main` is the entry point, and `cli` its click group."""
-
-from rafter_kv.tools.cli.commands import cli, main
-
-__all__ = ["cli", "main"]
+"""rafter-cli. Its entry point is in `commands`, which the server need not import."""

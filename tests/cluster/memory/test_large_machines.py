@@ -96,7 +96,9 @@ def test_nine_groups_are_led_by_all_nine_shards(tmp_path: Path, initial_groups: 
     with running_cluster(tmp_path, 3, shards=3, groups=initial_groups) as cluster:
 
         def run(*words: str) -> bytes:
-            done = warm.run("rafter_kv.tools.cli", "--endpoints", cluster.endpoints, *words)
+            done = warm.run(
+                "rafter_kv.tools.cli.commands", "--endpoints", cluster.endpoints, *words
+            )
             assert done.returncode == 0, done.stderr
             return done.stdout
 
