@@ -112,11 +112,11 @@ def _newest_whole(manager: SegmentManager, store: SnapshotStore, group: int) -> 
             damages.append(faults[0])
             continue
         if log is None or end < info.index:
-            return _snapshot_alone(info, hard_state, damages)
+            return snapshot_alone(info, hard_state, damages)
         if log.first_index() - 1 <= info.index:
             if log.term(info.index) != info.term:
                 # The log has entries there that were never committed.
-                return _snapshot_alone(info, hard_state, damages)
+                return snapshot_alone(info, hard_state, damages)
             return _log_part(log, end, hard_state, metadata, info, damages)
     if log is None or log.first_index() > 1:
         # The rest of the log is useless without the entries before it.
@@ -144,7 +144,7 @@ def _readable_end(log: CopiedLog, damages: list[Damage]) -> int:
     return index - 1
 
 
-def _snapshot_alone(info: SnapshotInfo, known: HardState, damages: list[Damage]) -> Salvaged:
+def snapshot_alone(info: SnapshotInfo, known: HardState, damages: list[Damage]) -> Salvaged:
     """Return a group with only a snapshot, and an empty log after it."""
     index, term = info.index, info.term
     metadata = GroupMetadata(index, term, ((info.membership_index, info.membership),), index, term)

@@ -17,14 +17,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from rafter_core import Membership
+from rafter_core import HardState, Membership
 from rafter_storage.data_directory import IDENTITY_NAME, DataDirectory
 from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.identity import read_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter, group_copy
 from rafter_storage.runs import begin_run
-from rafter_storage.salvage import Salvaged, salvage
+from rafter_storage.salvage import Salvaged, salvage, snapshot_alone
 from rafter_storage.segment import draw_seed
 from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_files import read_manifest
@@ -138,7 +138,7 @@ class StoppedNode:
     ) -> None:
         """Begin a new group with the chunks of a state at a log position."""
         former = self.catalog.groups.get(number)
-        if number in self.log.groups() or (former and former.is_absent and not former.is_deleted):
+        if former and not former.is_deleted and (former.is_absent or number in self.log.groups()):
             raise DataDirectoryError(
                 f"{self.directory.path} has group {number}: delete it first, or use another number"
             )
@@ -158,10 +158,11 @@ class StoppedNode:
         except BaseException:
             writer.abort()
             raise
-        self.snapshots.admit(writer)
-        # Until the log exists, the group counts as deleted.
+        first = snapshot_alone(self.snapshots.admit(writer), HardState(), [])
+        # Until the log exists, the group counts as deleted. A log that a deleted group has left
+        # behind, as after an interrupted import, is replaced without being read.
         self.catalog.groups[number] = replace(record, is_deleted=True, is_discarding=True)
-        self.rewrite({number: rewritten(salvage(self.log, self.snapshots, number), 0, ())})
+        self.rewrite({number: rewritten(first, 0, ())})
         view = View(index, (record.replica,))
         self.catalog.groups[number] = replace(record, is_started=True, view=view)
         self.catalog.store(self.directory)
@@ -173,9 +174,11 @@ def _has_quorum(members: Membership, lost: Collection[int]) -> bool:
 
 def _source(record: GroupRecord, kept: Salvaged, *, is_alone: bool) -> Source:
     """Return what lets the members void a recovery, if they had removed this replica."""
-    if record.source is not None and is_alone:  # a repeated recovery
-        return record.source
     view = record.view
+    # `rewrite` stores the catalog first, so an interrupted recovery leaves a view ahead of the log.
+    is_unfinished = view and view.voters == (record.replica,) and view.index > kept.log.last_index()
+    if record.source is not None and (is_alone or is_unfinished):  # a repeated recovery
+        return record.source
     if view and record.is_removed:
         return Source(record.replica, record.identity.epoch, view.index - 1)
     index = view.index if view and view.has(record.replica) else kept.log.last_index()
