@@ -2,6 +2,29 @@
 
 `rafterd wal verify` builds it from the records alone: terms by index, the newest hard state and the
 newest metadata. It does not use the code of recovery, so that it can find errors there.
+
+Each record has the group's *hard state*: term, vote and commit index. Its kind says what else it
+does (`record.py`):
+
+- ENTRIES appends entries, and replaces those that the log had from its first index on.
+- COPY repeats entries of an old segment that is about to be deleted. It replaces nothing.
+- GROUP has the *metadata*: the *base*, after which the log begins, and the newest snapshot.
+- RESET does the same and voids all entries, after a snapshot was installed. REMOVED voids the
+  group.
+
+Old segments are deleted, so the history begins in the middle, and entries with low indexes may
+follow as copies much later. That is why there are two kinds of checks:
+
+1. `add_record` checks what must hold at every record. The term, the commit index, the base and the
+   snapshot never go back. There is one vote in a term. No committed entry is replaced. Appended
+   entries follow the last appended one, and a copy has the term of its original.
+2. `damages` checks what need only hold at the end. There is no *hole* between the base and the last
+   entry, terms do not decrease along the log, and the commit index and the snapshot fit it.
+
+Example: the oldest remaining record is ENTRIES 8 to 9 of term 2. COPY 5 to 7 of term 1 follows, and
+GROUP with the base 4. `Terms` then has two *runs*, 5 to 7 and 8 to 9, and the log is whole. Without
+the COPY, no single record is wrong, but `damages` reports that the entries 5 to 7 are in no
+segment.
 """
 
 from __future__ import annotations
@@ -79,7 +102,10 @@ class Terms:
     def cover(
         self, first_index: int, last_index: int, term: int, location: RecordLocation
     ) -> int | None:
-        """Fill the holes within these entries, or return the index of one with another term."""
+        """Add copied entries where the log has holes, and return None.
+
+        If the log has one of them with another term, return its index instead, and change nothing.
+        """
         runs = self._runs
         low = bisect_left(runs, first_index, key=_last)
         high = bisect_right(runs, last_index, key=_first)
@@ -130,9 +156,8 @@ class GroupHistory:
         self._terms = Terms()
         self._location: RecordLocation = (Path(), 0)
         self._metadata_location = self._location
-        # Whether no record was added yet; and the index of the last appended entry, None if it is
-        # not known, because it may have been in a segment that was removed.
-        self._is_new = True
+        self._is_new = True  # no record was added yet, so there is no hard state to compare with
+        # The index of the last appended entry; None if that may have been in a deleted segment.
         self._appended_index: int | None = None
         # Whether a record with metadata could not be read. Then nothing is checked until a reset.
         self._is_unsure = False
@@ -222,6 +247,7 @@ class GroupHistory:
         self._appended_index = metadata.base_index
 
     def _describe(self, metadata: GroupMetadata) -> Iterator[str]:
+        """Check the metadata of a GROUP record, and drop the entries up to its base."""
         base, before = metadata.base_index, self.metadata
         if base < before.base_index:
             yield f"the log begins after {base}, but previously began after {before.base_index}"

@@ -1,6 +1,30 @@
 """Sends one snapshot: connects `SendMachine` with a connection, a source and the clock.
 
-A transfer makes consecutive attempts, each on a new connection.
+A snapshot is a *manifest* and numbered *chunks*, which a `Source` reads from disk on a thread.
+There are three layers:
+
+- `SendTransfer` is a task that makes *attempts* until one succeeds, each on a new connection.
+- `SendAttempt` does the I/O of one attempt. Every event leads to `_pump`: a message, a finished
+  read, a timer or a lost connection.
+- `SendMachine` (`send_machine.py`) has the protocol. The sender *offers* the snapshot. The receiver
+  accepts it from the first chunk that it lacks, acknowledges the chunks, and says when it is done.
+
+A chunk is sent once it has been read, the *window* of unacknowledged chunks has room, and the
+*throttle*, which is shared with other transfers, allows it. At most two chunks are read ahead.
+
+Invariants:
+
+- A transfer has exactly one outcome, and is released exactly once after it, however its task ends.
+- A thread cannot be cancelled. So at most one read of the source is in progress, an attempt is over
+  only when that has returned, and the source is never closed under it. If the disk does not answer,
+  the transfer fails and is released, and the source is closed when the read returns.
+- An attempt that gets further than all before it resets the backoff. So a large snapshot arrives
+  over a link that breaks any number of times, as long as it makes progress.
+
+Example: a snapshot has 100 chunks. The connection breaks when 45 are sent, 40 are acknowledged, and
+the receiver has written 42. The attempt ends as PEER_GONE, which is retried. After a short delay,
+the next attempt makes the same offer, the receiver accepts it from chunk 42, and only the remaining
+58 are read and sent.
 """
 
 import asyncio
@@ -54,7 +78,7 @@ class SendAttempt:
         self.reading: asyncio.Future[bytes] | None = None
         self._link: SocketLink | None = None
         self._read_chunks: deque[bytes] = deque()
-        self._due_seconds: float | None = None
+        self._due_seconds: float | None = None  # when the throttle lets the next chunk go
         self._has_sent_cancel = False
         self._timer: asyncio.TimerHandle | None = None
 

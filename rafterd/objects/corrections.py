@@ -1,6 +1,35 @@
 """What encoding loses of a value, and how to put it back.
 
-A correction is `[kind, detail, corrections of the items]`. It is stored in logs and snapshots.
+The attributes and arguments of a replicated class are stored as msgpack, and decoded by their
+declared types. That does not always give the same value: a `Counter` in an attribute that is
+declared as a dict comes back as a dict, and a time loses the rules of its zone. A replica that has
+loaded a snapshot would then compute something else than one that has applied the log.
+
+So the writer decodes what it has just encoded, and `Comparer.find` compares the two. The result is
+a *correction*, which is stored beside the encoded value. The reader passes both to `corrected`. A
+correction is `[kind, detail, corrections of the items]`, or None if nothing was lost:
+
+| Kind    | What was lost                           | Detail                                  |
+|---------|-----------------------------------------|-----------------------------------------|
+| ITEMS   | Only something in the items             | None                                    |
+| NUMBER  | That a number was an int, or a float    | The number                              |
+| ZONE    | The zone or the fold of a time          | The packed time                         |
+| COUNTER | That a dict was a `Counter`             | None                                    |
+| DEFAULT | That a dict was a `defaultdict`         | The name of its factory                 |
+| SHARED  | That several places had the same object | The object's number, and its correction |
+
+Items are addressed by position in a list or tuple, by name in a record, and by their canonical form
+in a set. A dict counts as the list of its keys followed by its values.
+
+Invariants:
+
+- A `Comparer` without `kinds` overlooks no difference. It corrects it, notes it in `change` if the
+  two values are still equal, or raises ValueError.
+- Corrections are stored in logs and snapshots, so the meaning of a kind can never change.
+
+Example: an attribute of the type `dict[str, float]` is `Counter(a=1.5, b=2)`. It is decoded as
+`{"a": 1.5, "b": 2.0}`, whose items are "a", "b", 1.5 and 2.0. So its correction is
+`["counter", None, {3: ["number", 2, {}]}]`.
 """
 
 from __future__ import annotations
@@ -80,7 +109,7 @@ class Comparer:
         return True
 
     def placed(self, value: object, correction: Correction | None) -> Correction | None:
-        """Return the correction for one place of a value, given its own."""
+        """Wrap the correction of a value in SHARED, if the value is in several places."""
         if id(value) not in self._shared:
             return correction
         return [SHARED, [self._numbers.setdefault(id(value), len(self._numbers)), correction], {}]
@@ -133,11 +162,13 @@ class Comparer:
         return [ITEMS, None, items] if items else None
 
     def _differ(self, reason: str) -> Correction | None:
+        """Handle a difference that has no correction: raise ValueError, or with `kinds` skip it."""
         if not self._kinds:
             raise ValueError(reason)
         return None
 
     def _own(self, kind: str, detail: object) -> Correction | None:
+        """Return a correction of the value itself, unless its kind is not wanted."""
         return [kind, detail, {}] if kind in self._kinds or not self._kinds else None
 
     def _find_each(self, values: Any, decoded: Any) -> dict[Any, Correction]:

@@ -1,4 +1,41 @@
-"""The state machine of a replicated class: it runs commands, timers and upgrades."""
+"""The state machine of a replicated class: it runs commands, timers and upgrades.
+
+Each replica has an instance of the application's class, the *state*, and calls the same methods on
+it in the order of the log. Application code can raise halfway, differ between nodes, or fail to be
+deterministic. This module keeps the replicas equal despite the first two, and detects the third.
+
+- A *command* is a method that changes the state, and a *query* one that does not. Requests name
+  them by a *key*, which begins with the method's name and also covers its parameters.
+- An *agreement* is an entry that says which version of the class is in force, and which commands
+  are *enabled*: those that the programs of all members have. The leader proposes it
+  (`plan_command`). The first creates the state, an *amendment* changes the commands or adds
+  attributes, and an *upgrade* converts the state to the next version (`agreements.py`).
+- The *journal* is a copy of the state and the calls since, by which a call is undone (`undo.py`).
+  The *ready types*, such as rafter's own dict and lock, fail before any change and need none.
+- The *outcome* of a call is whether it has raised. `Progress.outcomes` is a running hash of them,
+  which replicas compare.
+- The *alarm* is the log time at which the class's timer is due. The timer runs before the first
+  command from then on, and an idle leader proposes `TICK` to have one.
+
+Invariants:
+
+- A call that raises leaves the state and the alarm as they were, unless its command keeps its
+  changes for a declared exception. A timer that raises is undone too, and runs again after 1, 2, 4
+  and up to 60 seconds.
+- A replica whose program cannot do what the log says raises VersionError. That stops it alone.
+- The log does not say whether an upgrade has succeeded. So the state is *unsettled* after one,
+  until the leader's next agreement names its own version. A replica that has another one stops.
+- Old entries are applied by the *rules* in their agreement, which may be those of an earlier
+  release. Under the oldest, there is no journal and no hash of outcomes.
+
+Example: the journal has a copy with `balance` 10. `deposit(5)` returns, and is added to the
+journal. `withdraw(20)` subtracts first, and then raises because the balance is negative. `_undo`
+loads the copy and runs `deposit(5)` again, so the balance is 15 on every replica, and the caller
+gets the exception. If `deposit` raised in its second run, the replica would stop with
+ResultChanged.
+
+docs/internals/library.md lists the other mechanisms of replicated classes.
+"""
 
 from __future__ import annotations
 
@@ -68,6 +105,7 @@ def replicated(cls: type) -> Callable[[], ObjectMachine]:
 
 
 def _pause_seconds(failures: int) -> float:
+    """Return the time until a timer or an upgrade that has failed so often is tried again."""
     return min(2.0 ** min(failures - 1, 16), RETRY_SECONDS_MAX)
 
 
@@ -76,6 +114,7 @@ def _combined(digest: int, work: Steps[int] | None) -> Steps[int]:
 
 
 def _outcome(reply: Reply) -> int:
+    """Return a reply's status as replicas compare it: a result that cannot be sent has returned."""
     return RETURNED if reply[0] == UNSENDABLE else reply[0]
 
 
@@ -151,6 +190,7 @@ class ObjectMachine:
         return replies
 
     def _run(self, function: Callable[..., Any], *arguments: object) -> Any:
+        """Call application code, with the log's clock as its time."""
         token = CLOCK.set(self._clock)
         try:
             return function(*arguments)
@@ -158,6 +198,7 @@ class ObjectMachine:
             CLOCK.reset(token)
 
     def _call(self, key: str, arguments: msgspec.Raw, zones: bytes) -> Steps[Reply]:
+        """Run an enabled command. Add it to the journal, or undo it if it has raised."""
         terms, journal = self._terms, self._journal
         if key not in terms.used:
             terms.use(key)
@@ -197,6 +238,7 @@ class ObjectMachine:
         return True
 
     def _record(self, outcome: int) -> None:
+        """Add the outcome of a call whose changes stay to the running hash."""
         if self._terms.is_verified:
             progress = self._progress
             progress.outcomes = xxh3_64_intdigest(b"=%d" % outcome, progress.outcomes)
@@ -215,6 +257,7 @@ class ObjectMachine:
         return reply
 
     def _undo(self, journal: Journal, alarm: float) -> Steps[None]:
+        """Take back the last call, add its failure to the running hash, and set the alarm."""
         progress = self._progress
         progress.outcomes = xxh3_64_intdigest(b"%d" % progress.calls, progress.outcomes)
         self._clock.alarm = alarm
@@ -346,6 +389,10 @@ class ObjectMachine:
         return None
 
     def _agree(self, agreement: Agreement) -> Steps[None]:
+        """Apply an agreement: start the state, amend its version, or upgrade it.
+
+        Raises VersionError if this replica cannot follow.
+        """
         terms, progress = self._terms, self._progress
         try:
             agreed, is_exact = terms.version_for(agreement), agreement.rules is not None
@@ -403,8 +450,9 @@ class ObjectMachine:
     def _upgraded(self, agreed: Version, agreement: Agreement, journal: Journal) -> Steps[Any]:
         """Return the state of the next version, or None if `upgrade` has failed.
 
-        If it was edited since, it is taken to have failed, which is why it was edited. The next
-        agreement names the leader's outcome, and stops a replica that had another.
+        If `upgrade` was edited since the entry was written, it is not run and counts as failed: a
+        failure is the likely reason for the edit. The next agreement names the leader's outcome,
+        and stops a replica that had another.
         """
         self._progress.is_unsettled = True
         if agreement.rules is None or not self._terms.has_same_start(agreed, agreement.rules):

@@ -1,6 +1,40 @@
 """Decides when groups split and merge. Pure and deterministic.
 
-See docs/internals/sharding-policy.md.
+The leader of group 0 gives `Policy.decide` a *round* of figures from all shards, six times in
+`split_seconds`. The answer is nothing, a *move* of slots from one group to another, or the obstacle
+to a move. The caller carries a move out as a migration.
+
+- A *trend* is the recent past of one group (`trends.py`). It makes the group a *candidate* for a
+  *reason*: LOAD or SIZE for a split, CROSS or LOW for a merge.
+- A *use* is a sampled operation with its slots. A split cuts the slots so that few uses cross the
+  cut (`cuts.py`), since those would become cross-group commands.
+- The *plan* is the move in progress. If the target has too little free space to take it at once, it
+  goes in *steps*.
+- A *trial* compares the rate and latency of each command after a split with those before it.
+- The *history* has the last decision and the counters for backing off. All shards keep a copy, so
+  it survives a change of leader. Trends, plan and trial do not.
+
+A round does the first of these that applies: wait, if a group has no leader or the last migration
+was aborted a short while ago; take the next step of the plan; judge the trial; examine the
+candidate that was examined least recently. `relieve` is a separate entry for nodes that lack
+memory.
+
+Every move costs a migration, and a split can make things worse, so these rules prevent oscillation:
+
+- A reason must last for several rounds, and `decide` begins no other move during a trial.
+- A split must stay far from the reason to merge (`CROSS_MARGIN`), and a merge for low load far from
+  the reasons to split (`_stays_low`).
+- Each setback has a counter in the history, and doubles a waiting time up to a limit: `failures`
+  for aborted migrations, `reversals` for splits and merges that follow each other soon, and
+  `undone` for harmful splits.
+
+Example, with the default settings: the shard that leads group 1 spends 0.9 cores on it, and another
+shard is idle. After six such rounds of 5 s, group 1 is a candidate for LOAD, and up to half of its
+load moves to a group on the idle shard. Suppose that GET then falls from 50,000 calls a second at
+1.0 ms to 40,000 at 1.3 ms. Both are worse by more than the factor `WORSE`, so six rounds later the
+trial makes a plan to move the slots back, and no group is split for load or size for an hour.
+
+docs/internals/sharding-policy.md lists the conditions and limits for operators.
 """
 
 from __future__ import annotations
@@ -62,7 +96,7 @@ _NO_CPU: Final = "no other shard has free CPU"
 RATE_MIN: Final = 20.0
 """Commands with fewer calls per second are not compared."""
 WORSE: Final = 1.15
-"""The factor by which a figure must change to count."""
+"""The factor by which the rate or the latency of a command must change to count."""
 _MUCH_WORSE: Final = 2.0
 _ROUNDS_MIN: Final = 2
 
@@ -109,6 +143,7 @@ class Policy:
 
     @property
     def _low_seconds(self) -> float:
+        """How long a load must stay low for a merge: `merge_seconds`, doubled for reversals."""
         return self._settings.merge_seconds * (1 << min(self._history.reversals, 3))
 
     @property
@@ -119,6 +154,7 @@ class Policy:
 
     @property
     def _retry_seconds(self) -> float:
+        """How long to wait after an aborted migration; it doubles with each further one."""
         return self._settings.split_seconds * (2 << min(self._history.failures, REVERSALS_MAX))
 
     def decide(self, cluster: Cluster, now_seconds: float, seconds: float) -> Decision | None:
@@ -266,6 +302,10 @@ class Policy:
         return found
 
     def _record_step(self, epoch: int, reason: str) -> None:
+        """Note a migration that starts from the slot table of `epoch`.
+
+        If the last one started from the same table, it has moved nothing, and counts as a failure.
+        """
         last = self._history
         failures = last.failures + 1 if last.epoch == epoch else 0
         self._history = replace(
@@ -274,6 +314,7 @@ class Policy:
         self._measurements.clear()
 
     def _begin(self, cluster: Cluster, move: Move) -> None:
+        """Make a move the plan, begin its trial if it is a split, and update the backoff."""
         last, is_split = self._history, move.reason in (LOAD, SIZE)
         reversals = last.reversals
         if last.reason and is_split != (last.reason in _SPLITS):
@@ -308,6 +349,7 @@ class Policy:
     def _split(
         self, cluster: Cluster, group: int, reason: str, facts: dict[str, float]
     ) -> Move | str | None:
+        """Return the move that splits a group, or the obstacle. Adds to `facts`."""
         table, figures, trend = cluster.table, cluster.figures, self._trends[group]
         uses = thinned([*chain.from_iterable(trend.uses)], USES_MAX)
         if trend.idle_rounds >= SPLIT_ROUNDS:  # a bulk load that has ended ties nothing together
@@ -353,6 +395,7 @@ class Policy:
     def _split_target(
         self, cluster: Cluster, group: int, reason: str
     ) -> tuple[Place, Target] | str:
+        """Return the shard and the group that a split should move slots to, or the obstacle."""
         figures, settings = cluster.figures, self._settings
         half_bytes, replication = figures.sizes[group] / 2, len(cluster.members(group))
         nodes = [
@@ -396,6 +439,10 @@ class Policy:
     def _merge(
         self, cluster: Cluster, group: int, reason: str, facts: dict[str, float]
     ) -> Move | str | None:
+        """Return the move that merges a group with a partner, or the obstacle.
+
+        A group with low load and no partner is normal, so that returns None.
+        """
         if reason == CROSS:
             facts["merged_cpu"] = self._merged_cpu(group)
             if facts["merged_cpu"] > 1:
@@ -470,6 +517,7 @@ def _is_limited_by_connections(figures: Figures) -> bool:
 
 
 def _fitted(cluster: Cluster, move: Move) -> Move:
+    """Return as much of a move as the target has space for. Raises NoSpaceError."""
     figures = cluster.figures
     by_slot = slot_sizes(cluster.table, figures.sizes, figures.large)
     nodes = move.nodes or [*{*cluster.members(move.target), *cluster.room.holders(move.target)}]
@@ -498,7 +546,10 @@ class Trial:
         self._after: list[Measurement] = []
 
     def judge(self, measurement: Measurement) -> str | None:
-        """Take a round after the split. Return the harm, "" if there is none, or None if unsure."""
+        """Take a round after the split. Return the harm, "" if there is none, or None if unsure.
+
+        The trial ends early if no command is even 3% worse. Harm is declared only after all rounds.
+        """
         self._after.append(measurement)
         if len(self._after) < _ROUNDS_MIN:
             return None

@@ -1,8 +1,36 @@
 """Recovery from quorum loss, and import of a backup, on the data directory of a stopped node.
 
-Both leave this node as the only member of a group with a new identity, which admits the others
-when they open it. New logs are written beside the old ones and take effect together, so an
-interrupted call can be repeated.
+Raft changes its members only by a majority. If that is lost for good, or if a group must begin with
+the state of a backup, the log has to be written from outside. Both operations leave this node as
+the only member of a group, which adds the other nodes when they open it.
+
+- The *catalog* has a *record* of each group of the node (`catalog/records.py`). Its *identity*
+  tells groups with the same number apart, and its *view* is the newest known membership.
+- A *layout* is a numbered directory with the logs of all groups. The file `identity` of the data
+  directory names the valid one.
+- The *source* of a recovered group is the replica that it came from, with the index of its view.
+
+`StoppedNode.recover` keeps the readable part of a group's log, appends entries that remove all
+other members, and marks everything as committed. `StoppedNode.begin_group` stores a backup as the
+first snapshot of a new group. Both then copy all logs into the next layout.
+
+Invariants:
+
+- The group gets a new identity. So a lost replica that returns cannot talk to it, though it has the
+  same number and may have other entries at the same indexes.
+- A recovery raises the identity's epoch, so the recovered group prevails over what is left of the
+  old one. The exception is a source that the old group had removed: its members then void the
+  recovery. So a repeated recovery must keep the source of the first.
+- No log is changed in place. The new layout is written, then the catalog, and then `identity`
+  switches all logs at once. An interrupted call can be repeated.
+
+Example: group 5 has the members 1, 2 and 3, and the last two are lost. The log of node 1 ends at
+index 120 in term 7, and it knows that 118 is committed. `recover_groups(data, lost=[2, 3])` appends
+the entries 121 and 122 in term 1007, which remove 2 and 3, and sets the commit index to 122. That
+commits 119 and 120 too, since the lost nodes may have acknowledged them to a client. Entries that
+only those nodes had are gone.
+
+docs/internals/library.md has the rules by which one of two groups prevails.
 """
 
 from __future__ import annotations
@@ -89,7 +117,11 @@ class StoppedNode:
         )
 
     def rewrite(self, changed: dict[int, GroupCopy]) -> None:
-        """Store the catalog, and replace the logs of some groups."""
+        """Store the catalog, and switch to a layout in which some groups have new logs.
+
+        Raises DataDirectoryError if the log of another group is damaged, so that it cannot be
+        copied.
+        """
         copies = {**changed}
         for group in sorted({*self.groups()} - changed.keys()):
             if damage := self.log.damage_of(group):
@@ -112,6 +144,7 @@ class StoppedNode:
                 )
             record, kept = self.catalog.groups[group], salvage(self.log, self.snapshots, group)
             members = membership_at_end(kept, record.identity.first_membership)
+            # A damaged log may lack the entry that added this replica.
             is_outside = record.replica not in members.nodes and not kept.damages
             is_outdated = is_outside or record.is_removed or record.is_abandoned
             if (is_outdated and groups is None) or (lost and _has_quorum(members, lost)):
@@ -169,11 +202,16 @@ class StoppedNode:
 
 
 def _has_quorum(members: Membership, lost: Collection[int]) -> bool:
+    """Tell whether a majority is left without the `lost` nodes, in both halves of a joint one."""
     return all(2 * len({*nodes_of(half)} - {*lost}) > len(half) for half in members.halves)
 
 
 def _source(record: GroupRecord, kept: Salvaged, *, is_alone: bool) -> Source:
-    """Return what lets the members void a recovery, if they had removed this replica."""
+    """Return the replica that a recovery starts from, and the index up to which it was a member.
+
+    A node whose view is later than that index, and lacks the replica, knows that the group had
+    removed it. That voids the recovery. `is_alone` means that the log has no other members.
+    """
     view = record.view
     # `rewrite` stores the catalog first, so an interrupted recovery leaves a view ahead of the log.
     is_unfinished = view and view.voters == (record.replica,) and view.index > kept.log.last_index()
@@ -186,6 +224,7 @@ def _source(record: GroupRecord, kept: Salvaged, *, is_alone: bool) -> Source:
 
 
 def _recovered(record: GroupRecord, source: Source | None, last_index: int) -> GroupRecord:
+    """Return the record of a group after its recovery, whose log ends at `last_index`."""
     token, epoch = secrets.randbits(63) or 1, record.identity.epoch + 1
     return replace(
         record,

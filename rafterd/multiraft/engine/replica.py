@@ -1,4 +1,38 @@
-"""One group's replica on this node: raft node, state machine, and the proposals in flight."""
+"""One group's replica on this node: raft node, state machine, and the proposals in flight.
+
+Raft says which entries are committed. This module applies them, and tells the *listener*, the
+service that speaks to clients, when its writes and reads are done.
+
+- A *proposal* is the callbacks for an entry that this leader has appended. It belongs to an index
+  and a term, and is *lost* if the leadership ends or another entry takes that index.
+- A *confirmed read* has an index from Raft, and is answered once that is applied.
+- A *slow read* is work that only reads the state, but takes several iterations of the event loop.
+
+Usually `take_ready` applies the committed entries at once. But all groups of a shard share one
+event loop, so long work must pause. The replica becomes *busy* if the entries have more than
+`APPLIED_BYTES_MAX`, if the machine stops within an entry, if a slow read begins, or if a follower
+should first store new entries (`defers`). The engine then runs `continue_work` in slices, while
+Raft goes on. It takes the first of these that exists, until none is left:
+
+1. The slow reads, unless an entry is partly applied.
+2. The rest of the list of committed entries that was begun.
+3. The actions of `call_between_entries`.
+4. The next list of committed entries.
+5. The confirmed reads.
+
+Invariants:
+
+- Entries are applied once and in order. No read sees an entry partly applied, and no entry changes
+  the state under a slow read.
+- Each proposal gets exactly one of `applied` and `lost`.
+- Raft learns of progress only when a whole list is applied. While busy, the machine may be ahead of
+  `applied`, so a snapshot must wait for `call_between_entries`.
+
+Example: a Ready commits the entries 11 to 13, and 12 has a long SUNIONSTORE. `take_ready` applies
+11, and the machine stops within 12. The list now waits in `_unapplied`, with `_applied_count` 1 and
+`_is_begun`. A later Ready commits 14 and confirms a read at index 13; both queue up.
+`continue_work` finishes 12, applies 13, reports 13 to Raft, applies 14, and answers the read.
+"""
 
 import logging
 from collections import deque
@@ -121,11 +155,8 @@ class Replica:
 
     Nothing here blocks: the engine writes the Ready that `take_ready` returned, and then calls
     `node.storage_done`. While `is_installing`, another thread replaces the machine's state by a
-    leader's snapshot: nothing is applied, and messages that rest on the new log are held.
-
-    While `is_busy`, a large entry or a read of many keys takes longer than an iteration of the loop
-    should. The engine runs `continue_work` incrementally; until it ends, entries and reads wait
-    in their order, so nobody sees a state between two entries, and raft goes on.
+    leader's snapshot: nothing is applied, and messages that rest on the new log are held. While
+    `is_busy`, the engine runs `continue_work`.
     """
 
     __slots__ = (
@@ -405,10 +436,12 @@ class Replica:
         self.node.apply_done(last.index)
 
     def _apply(self, committed: list[Entry], first: int = 0) -> int:
-        """Apply in log order; entries proposed here one by one: reads stand between them.
+        """Apply committed entries from position `first` on, and return the position reached.
 
-        Returns how many of `committed` were applied. It stops early if the work is long, if a long
-        read must precede the next entry, or if the machine paused within that entry.
+        Entries without a proposal go to the machine together. One with a proposal goes alone,
+        because its callbacks read the state right before and after it. This stops early if the work
+        is long, if a slow read must precede the next entry, or if the machine has stopped within
+        that entry.
         """
         updates: list[Update] = []
         proposals = self._proposals
@@ -565,6 +598,7 @@ class Replica:
         self.replay_seconds += self.now_seconds() - started_seconds
 
     def _apply_large(self, entry: Entry) -> Work:
+        """Apply one entry in slices: a large one, or the rest of one that the machine has begun."""
         if entry.index <= self._machine_index:
             return
         proposal = None

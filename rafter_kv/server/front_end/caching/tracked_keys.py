@@ -1,4 +1,37 @@
-"""The keys that clients of one shard have cached, and the messages that invalidate them."""
+"""The keys that clients of one shard have cached, and the messages that invalidate them.
+
+With CLIENT TRACKING, a client may keep what it has read until the server sends an *invalidation*.
+An invalidation too many costs one read. A missing one leaves a stale value for ever. So whenever
+this module cannot know or afford something, it invalidates.
+
+- A key is *tracked* for a client from its read until the next change. One invalidation ends that.
+  `_by_key` has the clients of each key, and a `_Cache` the keys of each client.
+- A *broadcast* client (BCAST) has no tracked keys. It hears of all changes under its prefixes.
+- The *writer* of a change identifies a NOLOOP client, which is not told of its own writes.
+
+In Redis, a read and its tracking are one step. Here the read runs at a leader, and the changes
+arrive from there by another way (`rafterd/pubsub/caches.py`), so a change may overtake the reply
+that it outdates. Therefore:
+
+- Keys are tracked *before* their read is sent (`remember`), and the caller holds the client's
+  invalidations back until the reply is written.
+- A script's keys are known only afterwards, and a blocking read may wait for long. Between
+  `begin_read` and `end_read` such a read is *open*, and all changes are noted in `_recent`. At its
+  end, its keys are tracked, and those that have changed meanwhile are invalidated. If `_recent` has
+  overflowed, all of them are.
+
+Invariants:
+
+- `_by_key[key]` has a cache exactly if that cache has the key.
+- A client that ends its tracking, or whose keys are all invalidated, may have a million keys. So
+  its cache is only *retired*: it gets no more messages, and `sweep` removes its keys over many
+  ticks.
+
+Example: client A runs a script, and `begin_read` notes that there have been 10 changes. The script
+reads `x` and `y`. Change 11, of `x`, arrives before the script's reply; nobody tracks `x`, so it
+only enters `_recent`. `end_read` tracks both keys, and finds that `x` has changed after 10. So A
+gets the reply, and then an invalidation of `x`.
+"""
 
 from __future__ import annotations
 
@@ -99,10 +132,10 @@ class TrackedKeys:
         self._broadcast: dict[int, Subscriber] = {}
         self._retired: deque[_Cache] = deque()
         self._changes = 0  # numbers the calls of `changed`
-        self._open_reads: dict[int, int] = {}
+        self._open_reads: dict[int, int] = {}  # by client: `_changes` when its read began
         # By key: its last change, that change's writer, and the last change by another writer.
         self._recent: dict[bytes, tuple[int, bytes, int]] = {}
-        self._recent_after = 0
+        self._recent_after = 0  # `_recent` may lack the changes up to this one
 
     @property
     def has_clients(self) -> bool:
