@@ -1,4 +1,31 @@
-"""A stream: entries by ID, and consumer groups that read them."""
+"""A stream: entries by ID, and consumer groups that read them.
+
+- An *ID* such as `5-1` is one integer here: the milliseconds in the high 64 bits, and the sequence
+  in the low 64. The entries are kept in order of their IDs, in *chunks* (`entry_table.py`).
+- A *consumer group* remembers the last ID that it has delivered, and its *pending* entries, which
+  are delivered and not acknowledged (`consumer_group.py`).
+- A group's `read_count` is how many of the entries ever added lie at or before its last ID. Its
+  *lag* is `added_count` minus that. Deleted entries leave no trace except `max_deleted_id`, so
+  after a deletion in the middle these numbers can be UNKNOWN, as in Redis.
+- A *fork* is a copy-on-write clone, for a snapshot or a script. It has the next *generation*, and
+  shares chunks and groups with the original. A part with an older generation is copied before its
+  first change, as `own_group` does.
+- An *image* is the stream as a snapshot stores it: a sequence of *segments*, which are gathered
+  into *parts* of bounded size (`image_parts`).
+
+Invariants:
+
+- `last_id` is at least the ID of every entry, and a new entry has a higher one.
+- A change of a fork is never visible in the original.
+- The sizes are kept as sums. So every change of a group must be followed by `settle`.
+- An image keeps the boundaries of the chunks. Approximate trimming removes whole chunks, and must
+  have the same result on a replica that was restored from a snapshot.
+
+Example: a stream has the entries 1-0 to 5-0, and a group has read two. Its `read_count` is 2, and
+its lag 3. After `XDEL 4-0` the lag is unknown, since the stream cannot tell how many entries after
+2-0 are gone. Once the group has read 5-0, which is `last_id`, its `read_count` must equal
+`added_count`. So that is 5, and the lag is 0.
+"""
 
 from __future__ import annotations
 
@@ -230,7 +257,7 @@ class Stream(Collection):
     # -- images
 
     def fork(self) -> Stream:
-        """See `Collection`. The entries cost two pointers to every hundred."""
+        """See `Collection`. It costs about two pointers for every hundred entries."""
         other = Stream()
         other._generation = self._generation + 1
         other.entries = self.entries.fork(other._generation)
