@@ -63,3 +63,4 @@ STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its foun
 LOGGED_READS_LEVEL: Final = 8  # a batch may log the reads that precede writes
 GAPS_LEVEL: Final = 8  # shards report lost Pub/Sub messages, if both nodes support it
 GUESTS_LEVEL: Final = 8  # nodes accept gateways
+LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX
