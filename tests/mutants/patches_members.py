@@ -103,8 +103,8 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.data.state.keyspace:KeySpace._next_seed",
-                "self.entry << 24 ^ self._draws",
-                "self.entry << 24 ^ self._draws + self.hits",
+                "(self.entry << 24) ^ (self._draws",
+                "(self.entry << 24) ^ (self._draws + self.hits",
             ),
         ),
         ANY,
