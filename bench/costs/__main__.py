@@ -11,6 +11,8 @@ A figure above its bound counts only if longer measurements confirm it. From scr
 ranges on scattered keys are close to the bound, so a run can fail there. Later commands of a
 pipeline wait for each KEYS and SORT_RO, so these are exempt. That Redis has no JSON module:
 `--kinds document` measures rafter alone, and fails only if a cost grows faster than the document.
+
+`bench sizes` measures single requests, from small to very large ones.
 """
 
 from __future__ import annotations
@@ -18,28 +20,22 @@ from __future__ import annotations
 import argparse
 import statistics
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from fnmatch import fnmatchcase
 
-from bench.compare.members import directory_of
 from bench.costs.across import ACROSS, growing_across
 from bench.costs.data import KINDS, ONLY_IN_RAFTER, SIZELESS
 from bench.costs.matrix import RATIO_MAX, REPETITIONS, Cell, Matrix, Server
 from bench.costs.samples import SAMPLES, Sample, Work
+from bench.costs.servers import Running, one_node, one_redis
 from bench.pages import add_update_option, machine, markdown, publish
-from tests.cluster.kit import running_cluster
-from tests.cluster.workload import connect
-from tests.support.redis_server import running_redis_port
 from tests.support.tools import find_tool
-from tests.support.waiting import wait_for
 
 SIZES = (10, 100, 400, 10_000)
 GROWTH_SIZES = (10_000, 100_000)
 QUADRATIC_SIZES = (10, 100)
 COLUMNS = ("command", "value", "size", "access", "µs", "Redis", "ratio")
-_SETTINGS = {"snapshot": f"log_bytes = {1 << 30}", "client": "request_timeout_seconds = 60"}
 
 
 def main() -> None:
@@ -63,8 +59,8 @@ def main() -> None:
     ] or parser.error("no command matches")
     cells: list[Cell] = []
     growing: list[str] = []
-    with _servers(program) as servers:
-        matrix = Matrix(*servers, options.seconds, options.members)
+    with _node(1) as rafter, _redis(program) as redis:
+        matrix = Matrix(rafter, redis, options.seconds, options.members)
         for kind in dict.fromkeys(sample.kind for sample in chosen):
             print(f"measuring: {kind}", file=sys.stderr)
             samples = [sample for sample in chosen if sample.kind == kind]
@@ -77,7 +73,7 @@ def main() -> None:
     across = [each for each in ACROSS if each.name in names and each.kind in options.kinds]
     if across and not options.no_growth:
         print("measuring: two groups", file=sys.stderr)
-        with _two_groups() as server:
+        with _node(2) as server:
             growing += growing_across(server, across, GROWTH_SIZES)
     alone = [cell for cell in cells if cell.sample.kind in ONLY_IN_RAFTER]
     cells = [cell for cell in cells if cell.sample.kind not in ONLY_IN_RAFTER]
@@ -92,41 +88,21 @@ def main() -> None:
 
 
 @contextmanager
-def _servers(program: str) -> Iterator[tuple[Server, Server]]:
-    with (
-        directory_of("costs") as directory,
-        running_cluster(directory, 1, groups=1, shards=1, extra=_SETTINGS) as cluster,
-        running_redis_port(directory, program=program) as port,
-        connect(port) as client,
-    ):
-        node = cluster[1]
-        wait_for(node.has_all_commands, "the feature level is raised")
-        _load_kernels(node.client_port)
-        with (
-            closing(Server(node.client_port, node.shard_pids())) as rafter,
-            closing(Server(port, [client.info()["process_id"]], is_redis=True)) as redis,
-        ):
-            yield rafter, redis
-
-
-@contextmanager
-def _two_groups() -> Iterator[Server]:
-    with (
-        directory_of("costs") as directory,
-        running_cluster(directory, 1, groups=2, shards=1, extra=_SETTINGS) as cluster,
-    ):
-        wait_for(cluster[1].has_all_commands, "the feature level is raised")
-        with closing(Server(cluster[1].client_port, cluster[1].shard_pids())) as server:
+def _node(groups: int) -> Iterator[Server]:
+    with one_node(groups) as cluster:
+        running = Running(cluster[1].client_port, cluster[1].shard_pids())
+        running.load_kernels()
+        with closing(Server(running.port, running.pids)) as server:
             yield server
 
 
-def _load_kernels(port: int) -> None:
-    """Make the shard import numpy now, or the import would count toward the first bulk commands."""
-    with connect(port) as client:
-        client.set("bits", b"x" * (2 << 20))
-        client.bitcount("bits")
-        client.delete("bits")
-    time.sleep(3)
+@contextmanager
+def _redis(program: str) -> Iterator[Server]:
+    with (
+        one_redis(program) as running,
+        closing(Server(running.port, running.pids, is_redis=True)) as server,
+    ):
+        yield server
 
 
 def _is_possible(sample: Sample, size: int) -> bool:

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import math
-import socket
-import time
-from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
-
-import hiredis
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from bench.costs.data import KEYLESS, KINDS, ONLY_IN_RAFTER, Command, Placeholders, words
 from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
+from bench.costs.servers import Link, Running
 from bench.transactions import cpu_time
-from rafter_kv.client.connection import pack_command
 from tests.support.waiting import wait_for
 
 UNPIPELINED = ("KEYS", "SORT_RO")
@@ -38,36 +34,14 @@ while at <= #ARGV do
 end"""
 
 
-class Server:
+class Server(Link):
     """A connection, and the processes that execute its commands."""
 
     def __init__(self, port: int, pids: list[int], is_redis: bool = False) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=600)
-        self._reader = hiredis.Reader()
-        self._pids = pids
+        super().__init__(port)
+        self._running = Running(port, pids)
         self._is_redis = is_redis
         self._dump = self._script = b""
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._socket.close()
-
-    def run(self, commands: Sequence[Command], may_fail: bool = False) -> list[Any]:
-        """Return the replies to a pipeline. Raises RuntimeError for an error reply."""
-        self._socket.sendall(b"".join(map(pack_command, commands)))
-        replies: list[Any] = []
-        while len(replies) < len(commands):
-            reply = self._reader.gets()
-            if reply is not False:
-                replies.append(reply)
-            elif data := self._socket.recv(1 << 20):
-                self._reader.feed(data)
-            else:
-                raise RuntimeError("the server closed the connection")
-        for command, reply in zip(commands, replies, strict=True):
-            if isinstance(reply, hiredis.ReplyError) and not may_fail:
-                raise RuntimeError(f"{b' '.join(command)[:200]!r}: {reply}")
-        return replies
 
     def fill(self, kind: str, size: int, key_count: int) -> None:
         """Replace all data with equal values. Freeing the old data must not count for a cell."""
@@ -86,12 +60,8 @@ class Server:
 
     def wait_idle(self) -> None:
         """Wait for the end of background work, such as freeing or defragmenting."""
-        wait_for(self._is_idle, "the server is idle")
-
-    def _is_idle(self) -> bool:
-        before = cpu_time(self._pids)
-        time.sleep(_IDLE_SECONDS)
-        return cpu_time(self._pids) - before < _IDLE_SHARE * _IDLE_SECONDS
+        busy_share = self._running.busy_share
+        wait_for(lambda: busy_share(_IDLE_SECONDS) < _IDLE_SHARE, "the server is idle")
 
     def seconds(self, sample: Sample, calls: list[dict[str, object]], is_script: bool) -> float:
         """Return the CPU time of a pipeline of calls."""
@@ -105,9 +75,9 @@ class Server:
                 sum(counted[at : at + CALLS_PER_SCRIPT], [b"EVALSHA", self._script, b"0"])
                 for at in range(0, len(counted), CALLS_PER_SCRIPT)
             ]
-        before = cpu_time(self._pids)
+        before = cpu_time(self._running.pids)
         self.run(commands, sample.name in REFUSED)
-        return cpu_time(self._pids) - before
+        return cpu_time(self._running.pids) - before
 
     def _command(self, line: str, call: dict[str, object]) -> Command:
         command = words(line.format(dump="DUMPED", **call))

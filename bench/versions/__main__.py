@@ -37,6 +37,7 @@ from bench.figures import Figure, show
 from bench.transactions import cpu_time
 from bench.versions.bystanders import TROUBLES, observe
 from bench.versions.loads import LOADS, Load, fill
+from rafter_kv.compilation import is_compiled
 from tests.cluster.kit import Cluster
 from tests.programs.environment import MODULES
 
@@ -103,6 +104,16 @@ def setup_problem(versions: Sequence[Path], loads: Sequence[str], modules: Path 
     if 0 < len(compiled) < len(versions):
         return f"only {', '.join(compiled)} would run compiled: compile all versions, or none"
     return ""
+
+
+def other_build(text: str) -> Path:
+    """Parse the argument of `--against`. Warns if just one of it and this checkout is compiled."""
+    build = Path(text).resolve()
+    if not (build / "rafterd").is_dir():
+        raise argparse.ArgumentTypeError(f"{text} has no package rafterd: see pip install --target")
+    if _runs_compiled(build) != is_compiled():
+        print("only one of the builds runs compiled, so the gains mislead", file=sys.stderr)
+    return build
 
 
 def _runs_compiled(packages: Path) -> bool:

@@ -1,6 +1,7 @@
 """A gateway in front of a `Cluster`."""
 
 import contextlib
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -11,13 +12,24 @@ from tests.support import warm
 from tests.support.ports import free_ports
 
 
+def environment_of(packages: Path | None) -> dict[str, str]:
+    """Return the environment in which Python runs another version, or else this one."""
+    return {**os.environ, **({"PYTHONPATH": str(packages)} if packages else {})}
+
+
 @contextlib.contextmanager
 def running_gateway(
-    cluster: Cluster, directory: Path, settings: str = "", *, is_warm: bool = True
+    cluster: Cluster,
+    directory: Path,
+    settings: str = "",
+    *,
+    is_warm: bool = True,
+    packages: Path | None = None,
 ) -> Iterator[Node]:
     """Start a gateway in the empty directory `home`. It may not serve yet.
 
     A warm one starts sooner, and shares its memory with other processes of the tests.
+    `packages` is as for `Node.start`.
     """
     gateway, home = Node(99, directory, free_ports(PORTS_PER_NODE), settings), directory / "home"
     home.mkdir()
@@ -28,9 +40,13 @@ def running_gateway(
     with gateway.log_path.open("ab") as log:
         gateway.process = (
             warm.start("rafterd.main", *arguments, stdout=log, stderr=log, directory=home)
-            if is_warm
+            if is_warm and packages is None
             else subprocess.Popen(
-                [sys.executable, "-m", "rafterd", *arguments], stdout=log, stderr=log, cwd=home
+                [sys.executable, "-m", "rafterd", *arguments],
+                stdout=log,
+                stderr=log,
+                cwd=home,
+                env=environment_of(packages),
             )
         )
     try:

@@ -1,0 +1,1 @@
+"""How the CPU time of an operation grows with its size."""
