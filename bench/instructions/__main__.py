@@ -9,6 +9,7 @@ callgrind counts the instructions in user space. Servers and clients take turns 
 still, so every run forms the same batches, and counts repeat within about 0.2 % on a busy machine.
 There are 10,000 keys with values of 64 bytes. "50x16" means 50 clients with pipelines of 16.
 A job is two scripts, which add and finish it with the 31 commands that BullMQ calls.
+In the forwarded row, the clients send their SETs to the follower.
 
 The kernel, cache misses, snapshots and defragmentation are not counted, and timers only in the idle
 row; confirm a gain with `bench versions`. Compare builds of one kind, with a profile or without, on
@@ -96,12 +97,12 @@ def _profiles(build: Path, names: Sequence[str]) -> Profiles:
 def table(found: Profiles, redis: Profiles, earlier: Profiles) -> Iterator[str]:
     """Yield the lines of the table. A gain is the earlier count divided by the present one."""
     yield (
-        f"{'instructions':30}{'rafter':>11}"
+        f"{'instructions':36}{'rafter':>11}"
         + f"{'Redis':>11}{'ratio':>7}" * bool(redis)
         + f"{'earlier':>11}{'gain':>7}" * bool(earlier)
     )
     for name, profile in found.items():
-        line = f"{name:30}{(now := total(profile)):11,.0f}"
+        line = f"{name:36}{(now := total(profile)):11,.0f}"
         if redis:
             theirs = total(redis.get(name, {}))
             line += f"{theirs:11,.0f}{now / theirs:7.2f}" if theirs else " " * 18

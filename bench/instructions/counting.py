@@ -5,13 +5,14 @@ from __future__ import annotations
 import compileall
 import socket
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
 from bench.compare.rafter_members import ONE_LEADER
+from bench.costs.servers import packed
 from bench.instructions.profiles import Profile, read_profile
 from bench.instructions.rows import KEYS, ROWS, VALUE, Draws, Row, Setup, key
 from bench.instructions.scripts import ADD_JOB, FINISH_JOB, LIMITER, Command
@@ -56,11 +57,11 @@ def count_redis(program: str, names: Sequence[str]) -> dict[str, Profile]:
         settings = ["--bind", HOST, "--port", str(port), "--save", "", "--appendonly", "yes"]
         world.start([program, *settings, "--appendfsync", "always"], "epoll_wait")
         _fill(world, port)
-        return dict(_count(world, port, chosen, [""]))
+        return dict(_count(world, [port], chosen, [""]))
 
 
-def _start_rafter(world: World, build: Path, setup: Setup) -> int:
-    """Start and fill the servers, and return the port of the first, which leads."""
+def _start_rafter(world: World, build: Path, setup: Setup) -> list[int]:
+    """Start and fill the servers, and return their ports. The first one leads."""
     python = [sys.executable, str(_HERE / "launcher.py"), str(build)]
     if setup is Setup.LIBRARY:
         port = free_ports(2)
@@ -68,8 +69,8 @@ def _start_rafter(world: World, build: Path, setup: Setup) -> int:
         world.wait_for_port(port)
         with _connections(world, port, 1) as (client,):
             for _ in range(FIRST_BATCHES):
-                world.exchange({client: _encoded([(b"PROPOSE",)])}, 1)
-        return port
+                world.exchange({client: packed([(b"PROPOSE",)])}, 1)
+        return [port]
     nodes, groups = 3 if setup in _CLUSTERS else 1, 3 if setup is Setup.THREE_GROUPS else 1
     cluster = Cluster(world.directory, nodes, groups=groups, extra=CONFIG, extra_of_node=ONE_LEADER)
     for node in cluster:
@@ -79,8 +80,8 @@ def _start_rafter(world: World, build: Path, setup: Setup) -> int:
     if setup is Setup.SCRIPTS:
         loads = [(b"SCRIPT", b"LOAD", source) for source in (ADD_JOB, FINISH_JOB, LIMITER)]
         with _connections(world, cluster[1].client_port, 1) as (client,):
-            world.exchange({client: _encoded(loads)}, len(loads))
-    return cluster[1].client_port
+            world.exchange({client: packed(loads)}, len(loads))
+    return [node.client_port for node in cluster]
 
 
 def _fill(world: World, port: int) -> None:
@@ -91,33 +92,45 @@ def _fill(world: World, port: int) -> None:
     with _connections(world, port, 1) as (client,):
         for first in range(FIRST_BATCHES):
             pairs = (word for at in range(first, KEYS, FIRST_BATCHES) for word in (key(at), VALUE))
-            world.exchange({client: _encoded([(b"MSET", *pairs)])}, 1)
+            world.exchange({client: packed([(b"MSET", *pairs)])}, 1)
         world.advance(200)  # the next tick is then a whole one away
         # A shard samples commands for the split policy, and more of the first ones.
         for _ in range(FIRST_BATCHES):
-            world.exchange({client: _encoded([(b"GET", b"none")] * 140)}, 140)
+            world.exchange({client: packed([(b"GET", b"none")] * 140)}, 140)
 
 
 def _count(
-    world: World, port: int, names: Sequence[str], roles: Sequence[str]
+    world: World, ports: Sequence[int], names: Sequence[str], roles: Sequence[str]
 ) -> Iterator[tuple[str, Profile]]:
     counted = dict(zip(roles, world.servers, strict=False))
     for name in names:
         row, rng = ROWS[name], Draws(1)
-        with _connections(world, port, row.clients) as clients:
-            _run(world, clients, row, rng)
+        port = ports[row.node - 1]
+        with (
+            _connections(world, port, row.clients) as clients,
+            _connections(world, port, row.clients if row.blocking else 0) as waiters,
+        ):
+            _run(world, clients, waiters, row, rng)
             for server in counted.values():
                 server.start_counting()
             world.waited_ms = 0
-            _run(world, clients, row, rng)
+            _run(world, clients, waiters, row, rng)
             for role, server in counted.items():
                 yield name + role, read_profile(server.dump(), row.operations)
             if world.waited_ms:
                 raise CountFailed(f"{name} waited for a timer or a thread, so it would not repeat")
 
 
-def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: Draws) -> None:
+def _run(
+    world: World,
+    clients: Sequence[socket.socket],
+    waiters: Sequence[socket.socket],
+    row: Row,
+    rng: Draws,
+) -> None:
     for _ in range(row.rounds):
+        if waiters:
+            world.send(dict.fromkeys(waiters, packed([row.blocking])))
         requests = {}
         commands: list[Command] = []
         for client in clients:
@@ -125,8 +138,9 @@ def _run(world: World, clients: Sequence[socket.socket], row: Row, rng: Draws) -
             for _ in range(row.depth):
                 commands += row.operation(rng)
                 rng.number += 1
-            requests[client] = _encoded(commands)
+            requests[client] = packed(commands)
         world.exchange(requests, len(commands))
+        world.replies(waiters, 1)
         if row.round_ms:
             world.advance(row.round_ms)
 
@@ -137,12 +151,5 @@ def _connections(world: World, port: int, count: int) -> Iterator[list[socket.so
         clients = [
             stack.enter_context(socket.create_connection((HOST, port))) for _ in range(count)
         ]
-        world.exchange(dict.fromkeys(clients, _encoded([(b"PING",)])), 1)
+        world.exchange(dict.fromkeys(clients, packed([(b"PING",)])), 1)
         yield clients
-
-
-def _encoded(commands: Iterable[Command]) -> bytes:
-    return b"".join(
-        b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
-        for words in commands
-    )

@@ -47,6 +47,10 @@ class Row(NamedTuple):
     setup: Setup = Setup.ONE_GROUP
     round_ms: int = 0
     """The time that passes after each round. Without any, no timer runs."""
+    node: int = 1
+    """To which the clients connect. Node 1 leads."""
+    blocking: Command = ()
+    """Before each round, one further connection for each client begins to wait in this command."""
 
     @property
     def operations(self) -> float:
@@ -69,6 +73,18 @@ def _set(rng: Draws) -> list[Command]:
 
 def _get(rng: Draws) -> list[Command]:
     return [(b"GET", _any_key(rng))]
+
+
+def _set_long(rng: Draws) -> list[Command]:
+    return [(b"SET", b"page:%d" % rng.randrange(MEMBERS), b"x" * 10_000)]
+
+
+def _set_and_get_very_long(_rng: Draws) -> list[Command]:
+    return [(b"SET", b"file", b"x" * 100_000), (b"GET", b"file")]
+
+
+def _push(_rng: Draws) -> list[Command]:
+    return [(b"LPUSH", b"jobs", VALUE)]
 
 
 def _set_expiring(rng: Draws) -> list[Command]:
@@ -132,10 +148,15 @@ ROWS = {
     "SET EX 50x16": Row(_set_expiring, 50, 16, 4),
     "MGET of 10, 64": Row(_mget, 64, 1, 6),
     "MULTI of 2, 64": Row(_multi, 64, 1, 6),
+    "SET of 10 KB, 8": Row(_set_long, 8, 1, 8),
+    "SET, GET of 100 KB, 1": Row(_set_and_get_very_long, 1, 1, 10),
+    "LPUSH to BRPOP, 1": Row(_push, 1, 1, 40, blocking=(b"BRPOP", b"jobs", b"0")),
+    "LPUSH to BRPOP, 16": Row(_push, 16, 1, 10, blocking=(b"BRPOP", b"jobs", b"0")),
     "idle, per second": Row(_get, 0, 0, 300, Setup.IDLE, round_ms=10),
     "MSET over 3 groups, 16": Row(_mset, 16, 1, 16, Setup.THREE_GROUPS),
     "3 nodes, SET 1": Row(_set, 1, 1, 100, Setup.THREE_NODES),
     "3 nodes, SET 50x16": Row(_set, 50, 16, 4, Setup.THREE_NODES),
+    "3 nodes, forwarded 50x16": Row(_set, 50, 16, 4, Setup.THREE_NODES, node=2),
     "3 nodes, job, 4": Row(_job, WORKERS, 1, 40, Setup.SCRIPTS),
     "3 nodes, limiter, 64": Row(_limiter, 64, 1, 10, Setup.SCRIPTS),
     "propose 1": Row(_propose, 1, 1, 100, Setup.LIBRARY),

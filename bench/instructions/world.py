@@ -15,7 +15,7 @@ import struct
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -104,7 +104,7 @@ class Server:
 
 
 class World:
-    """Some servers and their clock. Clients use the first server."""
+    """Some servers and their clock."""
 
     def __init__(self, directory: Path, resources: ExitStack) -> None:
         self.directory = directory
@@ -164,15 +164,23 @@ class World:
         self._settle()
 
     def exchange(self, requests: dict[socket.socket, bytes], count: int) -> list[Any]:
-        """Send all requests at once, and return their replies: `count` for each client.
+        """Send all requests at once, and return their replies: `count` for each client."""
+        self.send(requests)
+        return self.replies(requests, count)
 
-        Time passes only if they do not come. Raises CountFailed for an error reply.
-        """
+    def send(self, requests: dict[socket.socket, bytes]) -> None:
+        """Send all requests at once, and let the servers run until they are idle."""
         for client, request in requests.items():
             client.sendall(request)
         self._settle()
+
+    def replies(self, clients: Iterable[socket.socket], count: int) -> list[Any]:
+        """Return `count` replies of each client.
+
+        Time passes only if they do not come. Raises CountFailed for an error reply.
+        """
         replies = []
-        for client in requests:
+        for client in clients:
             reader = hiredis.Reader()
             replies += [self._read(client, reader) for _ in range(count)]
         return replies
