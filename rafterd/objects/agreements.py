@@ -206,14 +206,18 @@ class Terms:
         return found[-1 if len(running) == len(programs) else 0] if found else None
 
     def plan_current_rules(self) -> Agreement | None:
-        """Plan to replace the rules of an earlier release in a class. No offers are needed.
+        """Plan the rules that a class needs before any call. No offers are needed.
 
-        Under the rules of 0.4.0 the log names no code, so that of this program counts.
+        They replace those of an earlier release, and those that name no code: the rules of 0.4.0,
+        and what `release` has left. The code of this program then counts. Otherwise an edited
+        program could repeat the call after a kill, with another effect.
         """
         active, rules, commands = self.active, self.rules, self.enabled
-        if self.ignores_results or active is None or active.is_ready_type:
+        if active is None or active.is_ready_type:
             return None
-        if rules is None:
+        if self.ignores_results and rules and rules.code:
+            return None
+        if rules is None or not rules.code:
             commands = {*filter(active.command, commands)}
             rules = Rules(_code_of(active, commands), "", 0)
         rules = replace(rules, is_verified=True, ignores_results=True)

@@ -10,12 +10,13 @@ import pytest
 from rafter_core import Membership
 from rafterd import GroupFailed
 from rafterd.library.api.class_upkeep import ClassUpkeep
+from rafterd.library.api.machine import RELEASE
 from rafterd.objects import Unsupported, proxy, replicated
 from rafterd.objects.agreements import VersionError
 from rafterd.objects.classes import version_of
 from rafterd.objects.machine import TICK
 from tests.daemon.library.api.kit import with_nodes
-from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of
+from tests.daemon.objects.kit import PRELUDE, Replica, create, module_of, restored
 from tests.support.waiting import until
 
 TILL = """
@@ -295,6 +296,18 @@ async def test_the_only_member_accepts_edits_after_an_orderly_close(nodes, edite
         (group,) = await create(nodes, replicated(cls), (1,))
         assert await proxy(cls, group, timeout=30).pay(100) == total
         await nodes.stop(1)
+
+
+def test_the_first_call_after_an_orderly_close_is_protected_from_edits_again(till, edited):
+    till.apply(RELEASE)
+    till.restart()
+    if preface := till.machine.due_before_writes():  # the call arrives before the planner runs
+        till.apply(preface)
+    assert till.machine.due_before_writes() is None
+    call = till.cls.pay.encode(100)
+    after_a_kill = restored(till.machine, edited(("FEE = 1", "FEE = 5")))
+    with pytest.raises(VersionError, match="edited in `FEE`"):
+        after_a_kill.apply([call])
 
 
 @with_nodes
