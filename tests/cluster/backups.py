@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import random
-import shlex
 import subprocess
 import threading
 import time
@@ -17,7 +16,6 @@ from typing import Any
 import redis
 
 from tests.cluster.kit import Cluster
-from tests.cluster.manual import example
 from tests.cluster.workload import connect
 from tests.kv.tools.cli.logged_cluster import opened
 from tests.support import warm
@@ -25,8 +23,6 @@ from tests.support.waiting import wait_for
 
 ACCOUNTS = 12
 START = 100
-RECIPE = example("backup", "mkdir").splitlines()
-TIME = "2026-12-20T14:30:00"
 
 
 def cli(
@@ -124,19 +120,13 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
     assert strange == []
 
 
-def words(command: str, *more: str) -> list[str]:
-    """Return the arguments of rafter-cli in the line of the recipe that has a command."""
-    (line,) = (line for line in RECIPE if line.startswith(f"rafter-cli {command} "))
-    return [*shlex.split(line, comments=True)[1:], *more]
-
-
 class Archive:
-    """The archive of the recipe, in a directory of the test."""
+    """An archive in a directory of the test."""
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
         self.directory = directory
-        self.path = directory / RECIPE[0].split()[1]
+        self.path = directory / "archive"
         self.path.mkdir()
 
     @contextmanager
@@ -146,7 +136,7 @@ class Archive:
         errors = self.directory / "errors"
         with errors.open("ab") as file:
             process = warm.start(
-                "rafter_kv.cli", *words("archive", "--every", "0.2"),
+                "rafter_kv.cli", "archive", str(self.path), "--every", "0.2",
                 stderr=file, environment=surroundings, directory=self.directory,
             )  # fmt: skip
         try:
@@ -165,9 +155,7 @@ class Archive:
 
     def restore(self, cluster: Cluster, to: str) -> int:
         """Restore the archive at a time, and return the number of keys."""
-        recipe = [to if word == TIME else word for word in words("restore", "-o", "json")]
-        assert to in recipe
-        done = cli(cluster, *recipe, directory=self.directory)
+        done = cli(cluster, "restore", str(self.path), "--to", to, "-o", "json")
         assert done.returncode == 0, done.stderr
         restored: int = json.loads(done.stdout)["restored"]
         return restored

@@ -47,28 +47,36 @@ def test_each_recipe_of_the_manual_is_run_here() -> None:
     assert {each for guide in OPERATIONS_GUIDES for each in examples(guide)} == known
 
 
+@needs_openssl
 def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path: Path) -> None:
-    """All but the package, which `make wheel` installs, and systemd, which is only told."""
+    """All but the package, which `make wheel` installs. Programs that change a host only print."""
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
-    etc = tmp_path / "etc"
     machine = Machine(1, network(), tmp_path)
-    configuration = machine.of_here(example("deployment", "[node]"))
-    file = etc / "rafterd/rafterd.toml"
-    file.parent.mkdir(parents=True)
-    file.write_text(configuration)
-    machine.run(example("tls", "rafterd cert authority tls"))
-    machine.run(example("tls", "groupadd").replace("-m 0640", "-m 0600"))
-    run_shell(example("users", "install"), machine.etc)
-    recipe = example("deployment", "install -D").splitlines()
-    recipe += example("deployment", "/opt/rafter/bin/rafterd config check").splitlines()
-    script = "\n".join(('systemctl() { echo "$@"; }', *recipe))
-    script = script.replace("/opt/rafter/bin/", "").replace("/etc/", f"{etc}/")
-    assert run_shell(script, tmp_path).splitlines() == [
-        f"{etc}/rafterd/rafterd.toml: ok",
+    file = machine.etc / "rafterd.toml"
+    file.write_text(machine.of_here(example("deployment", "[node]")))
+    steps = (
+        example("deployment", "export PATH").replace("/opt/rafter/bin:", ""),
+        example("deployment", "install -d -m 0700"),
+        example("deployment", "(umask"),
+        f"cd root@{machine.host}",
+        example("deployment", "groupadd").replace("-m 0640", "-m 0600"),
+        example("deployment", "rafterd config check"),
+        example("deployment", "systemctl daemon-reload"),
+    )
+    script = machine.of_here("\n".join(steps))
+    script = re.sub(r" /(etc|var)/", rf" {tmp_path}/\1/", script)
+    stand_ins = (
+        'systemctl() { echo "$@"; }; mount() { test -d "$1"; }; blkid() { echo 1234; }\n'
+        'ssh() { mkdir "$1" && (cd "$1" && "${@:2}"); }\n'
+    )
+    assert run_shell(stand_ins + script, tmp_path).splitlines()[-4:] == [
+        f"{file}: ok",
         *("daemon-reload", "enable --now rafterd", "status rafterd"),
     ]
-    assert (etc / "systemd/system/rafterd.service").stat().st_mode & 0o777 == 0o644
-    assert file.read_text() == configuration
+    assert (tmp_path / "etc/systemd/system/rafterd.service").stat().st_mode & 0o777 == 0o644
+    assert (tmp_path / "etc/fstab").read_text().startswith("UUID=1234 ")
+    left = {path.name for path in tmp_path.glob(f"root@{machine.host}/**/*")}
+    assert left == {"tls", "ca.crt", "node-1.crt"}
 
 
 @pytest.mark.skipif(shutil.which("journalctl") is None, reason="journalctl is not installed")
@@ -168,6 +176,9 @@ class Machine:
             "RAFTERD_HTTP__LISTEN": f"{self.host}:9379",
             "RAFTERD_STORAGE__SEGMENT_BYTES": str(8 << 20),
         }
+        # systemd would copy the password to a directory of its own, which %d names.
+        drop_in = example("deployment", "[Service]").replace("%d", str(self.etc))
+        settings |= dict(re.findall(r"(?m)^Environment=(\w+)=(.+)$", drop_in))
         with (self.etc / "log").open("wb") as log:
             self.process = warm.start(
                 "rafterd.main", "--config", str(path),
@@ -183,15 +194,11 @@ class Machine:
 
     def poll(self) -> None:
         """Run the commands that look at a configuration, and at the data of a stopped node."""
-        check = example("deployment", "rafterd config")
+        check = example("deployment", "rafterd config check")
+        show = example("deployment", "rafterd config show")
         verify = example("recovery", "rafterd wal verify")
         verify = verify.replace("--segment 7", "--segment 1").partition("rafterd snapshot")[0]
-        script = "\n".join((check, verify))
-        self.run(
-            script.replace("FILE", str(self.etc / "rafterd.toml")).replace(
-                "DIRECTORY", str(self.etc / "data")
-            )
-        )
+        self.run("\n".join((check, show, verify)).replace("DIRECTORY", str(self.etc / "data")))
 
     def certificate(self) -> str:
         """Return the certificate that clients are shown."""
@@ -223,14 +230,13 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
 ) -> None:
     certificates = example("tls", "rafterd cert authority tls")
     authority, of_node, of_client, of_gateways = certificates.splitlines()
-    deploy = example("tls", "groupadd")
+    deploy = example("deployment", "groupadd").partition("rm password")[0]
     make_password = example("users", "install")
     configuration = example("deployment", "[node]")
     assert example("users", "[client]\nrequirepass_file").splitlines()[1] in configuration
     run_shell(f"{authority}\n{of_client}\n{of_gateways}\n{make_password}", tmp_path)
     for machine in machines:
         machine.run(f"{of_node}\n{deploy}")
-        shutil.copy(tmp_path / "password", machine.etc)
         key = machine.etc / "tls/node.key"
         assert not is_exposed(key.stat().st_mode & 0o777, 0, USER_OF_THE_UNIT)
         assert key.parent.stat().st_mode & 0o777 == 0o750
@@ -242,8 +248,9 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
         *("--password-file", str(tmp_path / "password")),
     )
     wait_for(lambda: not warm.run("rafter_kv.cli", "status", *client).returncode, "they serve")
-    health = machines[0].of_here(example("deployment", "rafter-cli")).split()[1:]
-    wait_for(lambda: warm.run("rafter_kv.cli", *health).stdout.startswith(b"healthy"), "health")
+    tried = run_shell(machines[0].of_here(example("deployment", "export RAFTERCLI")), tmp_path)
+    assert "healthy" in tried.splitlines()
+    assert tried.splitlines()[-2:] == ["OK", "hello"]
     renew = example("tls", "mkdir")
     run_shell(example("tls", "rafterd cert authority new"), tmp_path)
     both = example("tls", "install -m 0644 both.crt")

@@ -16,7 +16,6 @@ from tests.cluster.backups import (
     content,
     fill,
     money_moves,
-    words,
 )
 from tests.cluster.kit import running_cluster
 from tests.cluster.workload import connect
@@ -46,7 +45,7 @@ def test_every_restore_point_survives_cluster_and_archiver_failures(tmp_path: Pa
             with archive.service():
                 client.set("small:new", "value", ex=1000)
                 last, expected_last = archive.moment(client), content(client)
-        verified = cli(cluster, *words("backup verify"), directory=tmp_path)
+        verified = cli(cluster, "backup", "verify", str(archive.path))
         assert verified.returncode == 0, verified.stderr
         assert verified.stdout.count(b"\n") == 1
     assert expected != expected_last

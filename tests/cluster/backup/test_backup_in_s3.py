@@ -44,8 +44,8 @@ def test_manual_and_nightly_backups_to_s3_can_be_restored(
                 text = text.replace(old, new)
             return text
 
-        take, verify, restore = of_here(example("backup", "export")).splitlines()[-3:]
-        exported = of_here(example("backup", "export")).partition("rafter-cli")[0]
+        take, verify, restore = of_here(example("backup", "export AWS")).splitlines()[-3:]
+        exported = of_here(example("backup", "export AWS")).partition("rafter-cli")[0]
         taken = run_shell(f"{exported}\n{take}\n{verify}", tmp_path)
         assert "\nsound: 1 keys of " in taken
         client.flushall()
