@@ -15,7 +15,12 @@ _LENGTH_MAX: Final = 127
 
 def id_text(entry_id: int) -> bytes:
     """Return an ID as clients read it."""
-    return b"%d-%b" % (entry_id >> SEQUENCE_BITS, integer_text(entry_id & SEQUENCE_MAX))
+    return halves_text(entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX)
+
+
+def halves_text(ms: int, sequence: int) -> bytes:
+    """Return the ID with these milliseconds and this sequence, as clients read it."""
+    return b"%d-%b" % (ms, integer_text(sequence))
 
 
 def parse_id(text: bytes, missing_sequence: int = 0) -> int:
