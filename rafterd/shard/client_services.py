@@ -23,8 +23,8 @@ from rafterd.pubsub.exchange import MessageExchange
 from rafterd.serving.administration import Administration
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
-from rafterd.shard.data_groups import log_script
 from rafterd.shard.draining import ClientDrain
+from rafterd.shard.script_log import log_script
 
 Host = TypeVar("Host", bound=KvRouting)
 

@@ -1,14 +1,16 @@
 """The graceful stop of a shard."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafterd.boot import ShardBoot
 from rafterd.counters import Counter, ShardState
-from rafterd.kv_service.kv_host import KvHost
 from rafterd.kv_service.kv_routing import KvRouting
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
+
+if TYPE_CHECKING:
+    from rafterd.kv_service.kv_host import KvHost
 
 UNUSED_SECONDS: Final = 1.0
 """Some applications connect anew for each request."""
@@ -78,7 +80,7 @@ class ShardDrain(ClientDrain):
     """Also transfers leaderships."""
 
     def __init__(
-        self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
+        self, boot: ShardBoot, host: "KvHost", front: ClientFront, listeners: ClientListeners
     ) -> None:
         super().__init__(boot, host, front, listeners)
         self._leadership = host.leadership

@@ -9,6 +9,7 @@ import logging
 import os
 import signal
 import time
+from typing import TYPE_CHECKING
 
 import uvloop
 
@@ -26,13 +27,15 @@ from rafterd.shard.control import (
     send_fatal,
 )
 from rafterd.shard.draining import Lingering
-from rafterd.shard.gateway.services import GatewayServices
 from rafterd.shard.memory.interpreter import prepare_process, set_objects_aside
 from rafterd.shard.memory.process_metrics import ProcessMetrics
 from rafterd.shard.memory.reclaimer import Reclaimer
 from rafterd.shard.saturation import Clocks, SaturationGauge, busy_clock
-from rafterd.shard.services import ShardServices
 from rafterd.shard.startup import is_disk_full_error, wait_for_disk_space
+
+if TYPE_CHECKING:
+    from rafterd.shard.gateway.services import GatewayServices
+    from rafterd.shard.services import ShardServices
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -67,6 +70,17 @@ def run_shard(boot: ShardBoot) -> int:
         logger.error(LogEvent("shard cannot start", error=error))
         send_fatal(boot.control, str(error))
         return EXIT_FAILURE
+
+
+def import_services(*, is_gateway: bool) -> "type[ShardServices | GatewayServices]":
+    """Return the class that a shard runs. A gateway saves the memory for the code of nodes."""
+    if is_gateway:
+        from rafterd.shard.gateway.services import GatewayServices
+
+        return GatewayServices
+    from rafterd.shard.services import ShardServices
+
+    return ShardServices
 
 
 class ShardMain:
@@ -107,7 +121,7 @@ class ShardMain:
         self._loop.add_signal_handler(signal.SIGTERM, self._stop)
         self._loop.add_reader(boot.control, self._on_control)
         try:
-            kind = GatewayServices if boot.config.is_guest else ShardServices
+            kind = import_services(is_gateway=boot.config.is_guest)
             self._services = kind(boot, self._loop, self._on_fatal)
         except Exception:
             # The loop runs once more as it closes, and both handlers need the services.

@@ -33,7 +33,7 @@ from typing import IO, NoReturn
 PRELOADED = (
     "rafterd.main", "rafterd.supervisor.node", "rafterd.shard.main", "rafterd.recovery.command",
     "rafter_kv.tools.cli.commands", "rafter_kv.tools.archive.archiver", "rich.progress",
-    "rich.table",
+    "rich.table", "rafterd.shard.services", "rafterd.shard.gateway.services",
 )  # fmt: skip
 ROOT = Path(__file__).parents[2]
 REQUEST_BYTES_MAX = 1 << 17
