@@ -89,7 +89,7 @@ class Application:
 
     def __init__(self, cluster, name, timeout_seconds=60.0, node=0):
         self.world, self._name, self._timeout_seconds = cluster.world, name, timeout_seconds
-        nodes = [cluster.nodes[node]] if node else cluster.nodes.values()
+        nodes = [cluster.entrances[node]] if node else cluster.nodes.values()
         self._addresses = [(each.host, CLIENT_PORT) for each in nodes]
         self._loop = cluster._make_loop(name)
         self._tasks, self._free, self.opened = [], [], 0

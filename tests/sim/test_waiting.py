@@ -3,6 +3,7 @@
 import pytest
 
 from rafterd.kv_service.router import lanes
+from tests.sim.gateways import GATEWAY
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, make_long, script
 from tests.sim.scripted import ask, let_pass, scripted, send
 
@@ -63,6 +64,25 @@ def test_behind_a_long_command_only_the_writes_of_clients_that_stay_are_executed
         assert staying.finish() == {"ok": sum(map(len, requests))}
         assert owner.finish() == {"ok": 1}
         assert count(cluster) == 105 * nodes
+
+
+@pytest.mark.parametrize(("kind", "seconds"), [("write", 1.0), ("script", 1.0), ("script", 5.0)])
+def test_nobody_gets_an_error_if_the_leader_dies_within_a_long_command(kind, seconds):
+    with scripted(groups=2, gateways=1) as cluster:
+        clients = Application(cluster, "clients", node=GATEWAY)
+        clients.send([LONG[kind]])
+        let_pass(cluster, 0.1)
+        for request in REQUESTS.values():
+            clients.send(request)
+        let_pass(cluster, seconds)
+        ((leader, _),) = cluster._leader(cluster._group_of(b"b"))
+        cluster.nodes[leader].is_kept_down = True
+        cluster.nodes[leader].kill()
+        let_pass(cluster, 1.5)
+        for request in REQUESTS.values():
+            clients.send(request)
+        assert clients.finish() == {"ok": 1 + 2 * sum(map(len, REQUESTS.values()))}
+        assert ask(cluster, GATEWAY, "GET {b}n") == ["210"]
 
 
 @pytest.mark.parametrize("busy", [b"{a}", b"{b}"], ids=["coordinator", "participant"])
