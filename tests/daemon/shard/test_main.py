@@ -24,6 +24,7 @@ from rafterd.counters import Counter, ShardState
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.shared import COUNTER_WORDS, SharedState
 from rafterd.shard import main as shard_module
+from rafterd.shard import services as services_module
 from rafterd.shard.control import send_control
 from rafterd.shard.main import ShardMain, run_shard
 from rafterd.shard.services import ShardServices
@@ -62,7 +63,7 @@ class CountingServices(ShardServices):
 
 
 def run_counting(boot: ShardBoot) -> int:
-    shard_module.ShardServices = CountingServices  # type: ignore[attr-defined]  # in a child
+    services_module.ShardServices = CountingServices  # type: ignore[misc]  # in a child
     return run_shard(boot)
 
 
@@ -78,7 +79,7 @@ class FailingServices(ShardServices):
 
 
 def run_failing(boot: ShardBoot) -> int:
-    shard_module.ShardServices = FailingServices  # type: ignore[attr-defined]  # in a child
+    services_module.ShardServices = FailingServices  # type: ignore[misc]  # in a child
     return run_shard(boot)
 
 
@@ -91,7 +92,7 @@ class OutOfResources(ShardServices):
 
 
 def run_out_of_resources(boot: ShardBoot) -> int:
-    shard_module.ShardServices = OutOfResources  # type: ignore[attr-defined]  # in a child
+    services_module.ShardServices = OutOfResources  # type: ignore[misc]  # in a child
     return run_shard(boot)
 
 
@@ -119,7 +120,7 @@ class TerminatedWhileOpening(ShardServices):
 
 
 def run_terminated_while_opening(boot: ShardBoot) -> int:
-    shard_module.ShardServices = TerminatedWhileOpening  # type: ignore[attr-defined]  # in a child
+    services_module.ShardServices = TerminatedWhileOpening  # type: ignore[misc]  # in a child
     return run_shard(boot)
 
 
