@@ -353,7 +353,10 @@ class Admission:
         record = self._gossip.catalog.groups.get(replica.group)
         if record is None or record.stage is Stage.REMOVED:
             return False
-        if not replica.node.last_index and (record.has_run or self.is_undecided(replica.group)):
+        # Raft takes the log position and members of a snapshot before the machine gets its state.
+        if record.has_run and not replica.node.applied:
+            return False
+        if not replica.node.last_index and self.is_undecided(replica.group):
             return False
         return replica.node.node_id in replica.node.membership.nodes
 

@@ -34,6 +34,7 @@ from tests.daemon.objects.kit import (
     Overdrawn,
     create,
 )
+from tests.support.waiting import eventually
 
 
 async def mypy_checks_the_calls(group: Group, blocking: ClientGroup) -> None:
@@ -185,3 +186,21 @@ def test_all_work_with_a_sync_node_and_a_client(tmp_path_factory):
                 jobs.get(timeout=0)
         with pytest.raises(TypeError, match="needs SyncDict"):
             Dict(own[1], str)
+
+
+@pytest.mark.slow
+@with_nodes
+async def test_a_rebuilt_replica_answers_no_stale_read_before_it_has_loaded_its_snapshot(nodes):
+    groups = await create(nodes, replicated(Bank))
+    for _ in range(2):  # the second snapshot compacts the log
+        await proxy(AsyncBank, groups[0], timeout=30).deposit("ann")
+        for group in groups:
+            await group.catch_up(timeout=30)
+            await group.snapshot()
+    replicas = nodes[3]._runtime.host.engine.replicas
+    old = replicas[1]
+    rebuilding = asyncio.create_task(nodes[3].rebuild_group(1))
+    await eventually(lambda: replicas.get(1, old) is not old and replicas[1].node.last_index)
+    reply = await groups[2].read(Bank.balance.encode("ann"), stale=True, timeout=30)
+    assert Bank.balance.decode(reply) == 2
+    await rebuilding
