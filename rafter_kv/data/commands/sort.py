@@ -19,7 +19,7 @@ from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_encoding import convert
 from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.values.collection import Collection
+from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX, check_expansion
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
@@ -69,13 +69,21 @@ class _Pattern:
         self._suffix = key_part if field else suffix
         self._field = field
 
+    def key_of(self, element: bytes) -> bytes:
+        """Return the key that a pattern with a star refers to."""
+        return self._prefix + element + self._suffix
+
+    def matches(self, key: bytes) -> bool:
+        """Return whether `key_of` may return this key."""
+        return key.startswith(self._prefix) and key.endswith(self._suffix)
+
     def look_up(self, keyspace: KeySpace, element: bytes, now_ms: int) -> bytes | None:
         """Return the value that the pattern refers to; None if missing or of another type."""
         if self._is_element:
             return element
         if not self._has_star:
             return None
-        key = self._prefix + element + self._suffix
+        key = self.key_of(element)
         value = keyspace.read(key, now_ms)
         if not self._field:
             if isinstance(value, LongString):
@@ -154,12 +162,29 @@ class SortReads:
         self._options = options = _Options(arguments[0], arguments[2:])
         patterns = options.gets if options.by is None else [options.by, *options.gets]
         self._strings = [each for each in patterns if each._has_star and not each._field]
-        self.fields = [each._field for each in patterns if each._field]
+        self._hashes = [each for each in patterns if each._field]
+        self.fields = [each._field for each in self._hashes]
         """Those that it looks up in hashes."""
 
     def may_get(self, key: bytes) -> bool:
         """Return whether a pattern may refer to the string of a key."""
-        return any(key.startswith(x._prefix) and key.endswith(x._suffix) for x in self._strings)
+        return any(each.matches(key) for each in self._strings)
+
+    def may_get_fields(self, key: bytes) -> bool:
+        """Return whether a pattern may refer to the hash of a key."""
+        return any(each.matches(key) for each in self._hashes)
+
+    def keys_for(self, value: Value | None) -> Iterator[list[bytes]]:
+        """Yield in pages the keys that it looks up for this value, whatever the weights are."""
+        options = self._options
+        if not isinstance(value, (ListValue, SetValue, SortedSet)):
+            return
+        is_whole = not options.first and not 0 <= options.count < len(value)
+        patterns = [options.by] if options.by is not None and options.sorts else []
+        patterns += options.gets if is_whole else []
+        for pattern in {(x._prefix, x._suffix): x for x in patterns if x._has_star}.values():
+            for elements in _parts_in_order(value, 0, len(value), False):
+                yield [pattern.key_of(element) for element in elements]
 
     def unsorted_range(self, *, is_set: bool) -> list[bytes]:
         """Return the command that lists the elements of its result; nothing if it has to sort."""

@@ -1,8 +1,8 @@
 """The leader's record of the keys that clients WATCH.
 
-A watched key gets a version number, which is removed when it changes. A token contains the number
-and the replica's identity. So a key counts as changed after a leader change, or if its number was
-dropped. None of this is replicated.
+A watched key gets a token, which is removed when the key changes. A token consists of the replica's
+identity and a number that is never used again. So a key counts as changed after a leader change, or
+if its token was dropped. None of this is replicated.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import as_list
 from rafter_kv.data.state.change_journal import ChangeJournal
 from rafter_kv.data.state.databases import DATABASE_NUMBERS
 from rafter_kv.data.state.key_changes import FLUSHED, HANDED_OVER, SWAPPED, WRITTEN
@@ -29,28 +30,28 @@ LIST_CHANGES: Final = b" list"
 
 
 class _Versions(KeyObserver):
-    """The version numbers of the watched keys of one database. It ends with the last of them."""
+    """The tokens of the watched keys of one database. It ends with the last of them."""
 
-    __slots__ = ("numbers",)
+    __slots__ = ("tokens",)
 
     def __init__(self) -> None:
         super().__init__(WRITTEN | FLUSHED | SWAPPED | HANDED_OVER, follows_number=True)
-        self.numbers: OrderedDict[bytes, int] = OrderedDict()
+        self.tokens: OrderedDict[bytes, bytes] = OrderedDict()
 
     def notice(self, keyspace: ObservedKeys, change: int, key: bytes, _event: bytes, /) -> None:
-        numbers = self.numbers
+        tokens = self.tokens
         if change & WRITTEN:
-            numbers.pop(key, None)
+            tokens.pop(key, None)
         elif change == HANDED_OVER:
-            self._drop([each for each in numbers if keyspace.hides(each)])
+            self._drop([each for each in tokens if keyspace.hides(each)])
         else:  # a key that is absent before and after does not change
-            self._drop([each for each in numbers if keyspace.table.get(each) is not None])
-        if not numbers:
+            self._drop([each for each in tokens if keyspace.table.get(each) is not None])
+        if not tokens:
             keyspace.ignore(self)
 
     def _drop(self, keys: list[bytes]) -> None:
         for key in keys:
-            del self.numbers[key]
+            del self.tokens[key]
 
 
 def _versions_in(keyspace: KeySpace) -> _Versions | None:
@@ -66,7 +67,7 @@ class WatchedKeys:
     __slots__ = ("_identity", "_number")
 
     def __init__(self, identity: int) -> None:
-        self._identity = identity
+        self._identity = b"%016x." % identity
         self._number = 0
 
     def watch(self, keyspace: KeySpace, keys: Sequence[bytes]) -> list[bytes]:
@@ -75,28 +76,26 @@ class WatchedKeys:
         if versions is None:
             versions = _Versions()
             keyspace.observe(versions)
-        return [self._token(self._watch(versions.numbers, key)) for key in keys]
+        return [self._watch(versions.tokens, key) for key in as_list(keys)]
 
-    def _watch(self, watched: OrderedDict[bytes, int], key: bytes) -> int:
-        number = watched.get(key)
-        if number is None:
-            self._number += 1
-            number = watched[key] = self._number
+    def _watch(self, watched: OrderedDict[bytes, bytes], key: bytes) -> bytes:
+        token = watched.get(key)
+        if token is None:
+            token = watched[key] = self._new_token()
             if len(watched) > WATCHED_MAX:
                 watched.popitem(last=False)
-        return number
+        return token
 
     def are_unchanged(self, databases: Databases, watched: Sequence[bytes], now_ms: int) -> bool:
         """Return whether no key has changed or expired since its token was issued.
 
         `watched` is a flat list of database, key and token.
         """
-        for at in range(0, len(watched), 3):
-            key = watched[at + 1]
-            keyspace = databases.find(DATABASE_NUMBERS[watched[at]])
+        words = as_list(watched)
+        for at in range(0, len(words), 3):
+            key, keyspace = words[at + 1], databases.find(DATABASE_NUMBERS[words[at]])
             versions = _versions_in(keyspace)
-            number = None if versions is None else versions.numbers.get(key)
-            if number is None or self._token(number) != watched[at + 2]:
+            if versions is None or versions.tokens.get(key) != words[at + 2]:
                 return False
             deadline_ms = keyspace.next_change_ms(key)
             if deadline_ms is not None and deadline_ms <= now_ms:
@@ -131,10 +130,10 @@ class WatchedKeys:
         for observer in keyspace.observers:
             if isinstance(observer, ChangeJournal):
                 return observer
-        self._number += 1
-        journal = ChangeJournal(self._token(self._number))
+        journal = ChangeJournal(self._new_token())
         keyspace.observe(journal)
         return journal
 
-    def _token(self, number: int) -> bytes:
-        return b"%016x.%d" % (self._identity, number)
+    def _new_token(self) -> bytes:
+        self._number += 1
+        return self._identity + b"%d" % self._number

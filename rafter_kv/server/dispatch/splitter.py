@@ -16,7 +16,15 @@ from rafter_core.slices import Incremental, Slices, Work
 from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
 from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.script_requests import RUN, is_logged
-from rafter_kv.results import CommandError, PagedArray, Result, is_error, paginate, wrong_arity
+from rafter_kv.results import (
+    Arguments,
+    CommandError,
+    PagedArray,
+    Result,
+    is_error,
+    paginate,
+    wrong_arity,
+)
 from rafter_kv.server.dispatch.blocking import block
 from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
 from rafter_kv.server.dispatch.read_only_sort import sort_read_only
@@ -25,7 +33,7 @@ from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.slots import slot_of
+from rafter_kv.slots import slot_of, slot_of_pattern
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import Groups
@@ -41,6 +49,8 @@ SPLIT_BY_KEYS: Final = {
 }
 BY_KEYS: Final = (*SPLIT_BY_KEYS, Routing.TOGETHER)
 """The routings of commands that name several keys, and do not block."""
+SEVERAL: Final = -1
+"""In place of a group: the keys are in more than one, or may be."""
 
 
 class Split:
@@ -65,11 +75,17 @@ class Split:
         arguments_max = len(command) if name == b"MSETNX" else ARGUMENTS_PER_PART_MAX
         at = spec.first_key + step * len(self._owners)
         for group in owners:
-            parts = self.by_group.setdefault(group, [])
-            if not parts or len(parts[-1]) + step > arguments_max:
+            parts = self.by_group.get(group)
+            if parts is None:
+                parts = self.by_group[group] = [[name, *tail]]
+            elif len(parts[-1]) + step > arguments_max:
                 parts.append([name, *tail])
-            end = len(parts[-1]) - len(tail)
-            parts[-1][end:end] = command[at : at + step]
+            part = parts[-1]
+            for position in range(at, at + step):
+                if tail:
+                    part.insert(-len(tail), command[position])
+                else:
+                    part.append(command[position])
             at += step
         self._owners += owners
 
@@ -170,6 +186,9 @@ def scatter(
         if is_malformed(spec, command):
             slot.replies[position] = wrong_arity(spec.name)
             return 1
+        if _begins_across(front_end.table, spec, command) and _becomes_transaction(spec, slot):
+            slot.connection.execute_alone(slot, position, command)  # which splits it
+            return 0
         if spec.division is not None or spec.routing in SPLIT_BY_KEYS:
             hold = slot.connection.hold(WaitReason.COMMAND)
             front_end.slices.begin(_submit_large(front_end, spec, command, slot, position, hold))
@@ -300,8 +319,15 @@ def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> boo
         return True  # also with one group, which may split while the command is divided
     return len(front_end.groups) > 1 and (
         front_end.coordinator.is_needed(command)
-        or _differ(owners_of(front_end.table, spec, command))
+        or (not is_malformed(spec, command) and owner_of(front_end.table, spec, command) == SEVERAL)
     )
+
+
+def _begins_across(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> bool:
+    """Return whether the first keys of a large command that is split by keys span groups."""
+    if len(table.groups) == 1 or spec.routing not in SPLIT_BY_KEYS:
+        return False
+    return owner_of(table, spec, command[:ARGUMENTS_PER_PART_MAX]) == SEVERAL
 
 
 def is_malformed(spec: CommandSpec, command: list[bytes]) -> bool:
@@ -313,6 +339,26 @@ def _becomes_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
     """Return whether a cross-group command goes to `execute_alone`, which may refuse it."""
     is_atomic = spec.routing in (Routing.SAME_GROUP, Routing.TOGETHER)
     return slot.connection.can_execute_alone() or is_atomic
+
+
+def owner_of(table: SlotTable, spec: CommandSpec, command: Arguments) -> int:
+    """Return the group of all keys that a command may touch, SEVERAL, or 0 if it has none."""
+    if spec.is_keyless:
+        return SEVERAL
+    owner = 0
+    for key in spec.keys(command):
+        owner = joint_owner(owner, table.group_by_slot[slot_of(key)])
+        if owner == SEVERAL:
+            return SEVERAL
+    for pattern in spec.patterns(command):
+        slot = slot_of_pattern(pattern)
+        owner = SEVERAL if slot is None else joint_owner(owner, table.group_by_slot[slot])
+    return owner
+
+
+def joint_owner(one: int, other: int) -> int:
+    """Return the owner of two sets of keys, given the owner of each as `owner_of` returns it."""
+    return SEVERAL if one and other and one != other else one or other
 
 
 def owners_of(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> list[int]:

@@ -18,7 +18,7 @@ from rafter_kv.results import CommandError, Result
 from rafter_kv.server.script_effects.overlay import size_of
 from rafter_kv.server.script_effects.script_run import WRITTEN_BYTES_ASSURED, ScriptData, stopped
 from rafter_kv.server.script_effects.searches import LockedGroups
-from rafter_kv.server.transactions.cross_group import Dispatcher, Take
+from rafter_kv.server.transactions.cross_group import Dispatcher, Take, drop
 from rafter_kv.server.transactions.participants import Participants
 from rafter_kv.server.transactions.small_values import SmallValues
 
@@ -138,7 +138,7 @@ class ClusterData(ScriptData):
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:
             self._has_published = True
-            self._send(self.participants.coordinator, 0, command, _ignore)
+            self._send(self.participants.coordinator, 0, command, drop)
             return
         self._message_bytes += size_of(command)
         if self._message_bytes > WRITTEN_BYTES_ASSURED:
@@ -170,7 +170,7 @@ class ClusterData(ScriptData):
         if program.name not in self._cached:
             self._cached[program.name] = program
             load = [RUN, b"", b"SCRIPT|LOAD", EVICTABLE, program.source]
-            self._send(self.participants.coordinator, 0, load, _ignore)
+            self._send(self.participants.coordinator, 0, load, drop)
 
     def find_function(self, name: bytes) -> Program | None:
         if self._functions is None:
@@ -190,7 +190,3 @@ class ClusterData(ScriptData):
 
     def seed(self) -> int:
         return self._random.below(1 << 32)
-
-
-def _ignore(_result: Result) -> None:
-    """Drop a result."""

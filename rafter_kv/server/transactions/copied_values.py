@@ -16,6 +16,7 @@ from rafter_kv.data.machine.effects import begin_command
 from rafter_kv.data.state.key_changes import FLUSHED
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.scripts import ScriptStore
+from rafter_kv.data.state.table.scratch_table import ScratchTable
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.packed_collection import PackedCollection
 from rafter_kv.results import LongResult, Result, is_error
@@ -47,13 +48,20 @@ class CopiedValues(Base):
         self._lanes = lanes
         self._fiber = fiber
         self._size_bytes = 0
-        self._scratch = KeySpace()
+        self._ready: dict[tuple[int, bytes], tuple[Value | None, int | None]] = {}
         self.dumps: dict[tuple[int, bytes], tuple[Result, Result]] = {}
         """By database and key."""
         self.built: dict[tuple[int, bytes], tuple[Callable[[], Value | None], int]] = {}
         """The values that came without a dump: what makes each, and its deadline or 0."""
+        self.strings: dict[tuple[int, bytes], bytes | None] = {}
+        """The strings that are only read, without their deadlines. None counts as absent."""
         self.missing: dict[tuple[int, bytes], None] = {}
         """Keys that were assumed absent because they were not fetched."""
+
+    @property
+    def count(self) -> int:
+        """The number of fetched keys."""
+        return len(self.dumps) + len(self.built) + len(self.strings)
 
     def empty(self) -> CopiedValues:
         """Return a base without values."""
@@ -93,23 +101,34 @@ class CopiedValues(Base):
         """Let other commands have the space."""
         self._lanes.executing_bytes -= self._size_bytes
 
+    def peek(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """See `Base`. The next `clone` returns the same object, so that it is built only once."""
+        found = self._ready[database, key] = self.clone(database, key, now_ms)
+        return found
+
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        if (database, key) in self.built:
-            build, until_ms = self.built[database, key]
+        name = database, key
+        if name in self.strings:
+            return self.strings[name], None
+        if name in self._ready:
+            return self._ready.pop(name)
+        if name in self.built:
+            build, until_ms = self.built[name]
             return build(), until_ms or None
-        if (database, key) not in self.dumps:
-            self.missing[database, key] = None
-        payload, deadline_ms = self.dumps.get((database, key), (None, None))
+        if name not in self.dumps:
+            self.missing[name] = None
+        payload, deadline_ms = self.dumps.get(name, (None, None))
         if not isinstance(payload, bytes):
             return None, None
-        restored = begin_command(self._scratch, restoring(key, payload, deadline_ms), now_ms)
+        scratch = KeySpace(ScratchTable())
+        restored = begin_command(scratch, restoring(key, payload, deadline_ms), now_ms)
         if isinstance(restored, LongResult):
             restored = self._fiber.finish(restored.whole_incrementally())
         if is_error(restored):
             raise ScriptStopped(TOO_LARGE)
         self._fiber.spend(len(payload) // _BYTES_PER_STEP)
-        found = self._scratch.look_at(key, now_ms), self._scratch.deadline_ms(key)
-        self._scratch.remove(key)
+        found = scratch.look_at(key, now_ms), scratch.deadline_ms(key)
+        scratch.remove(key)
         return found
 
     def changes(self, overlay: Overlay) -> Iterator[tuple[int, list[bytes]]]:

@@ -5,12 +5,16 @@ the members that decide the result. The keys are locked, so several reads see on
 
 An excerpt may be empty, unlike a stored value. That is enough for a key that is overwritten, or has
 the wrong type. No command changes an excerpt in place, so none is ever written back.
+
+Building a large set costs several times as much as fetching its members. So the intersection and
+the union of large sets are made from the fetched members, and the command does not run at all.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
 from typing import Any, Final
 
 from rafter_core.features import FEATURE_LEVEL
@@ -18,9 +22,14 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, CommandSpec
 from rafter_kv.data.commands.arguments import parse_integer
+from rafter_kv.data.commands.dump import EXACT_DUMP
+from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.commands.geo import SearchedArea
-from rafter_kv.data.commands.sort import SortReads
+from rafter_kv.data.commands.sort import SortReads, has_valid_options
+from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
+from rafter_kv.data.rdb.payload import dump_incrementally, load_incrementally
+from rafter_kv.data.rdb.values import SetData
 from rafter_kv.data.script_requests import PEEK
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.hash_value import HashValue
@@ -29,13 +38,16 @@ from rafter_kv.data.values.registers import EMPTY
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
-from rafter_kv.results import TYPE_NONE, CommandError, is_error
+from rafter_kv.results import SET, TYPE_NONE, WRONG_TYPE, CommandError, Result, is_error
 from rafter_kv.server.script_effects.fiber import Fiber
 from rafter_kv.server.script_effects.overlay import Overlay
 from rafter_kv.server.transactions.copied_values import TOO_LARGE, CopiedValues
+from rafter_kv.server.transactions.moves import restoring
 
 Ask = Callable[[int, Iterable[list[bytes]]], list[Any]]
 """Returns the results of commands in a database, which have their keys at [1]."""
+Execute = Callable[[int, CommandSpec, list[bytes]], Result]
+"""Returns the result of a command in a database, wherever its keys are."""
 
 _STRING: Final = "+string"
 _LIST: Final = "+list"
@@ -52,9 +64,15 @@ _READ_TYPES: Final[dict[str, tuple[str, ...]]] = {
     "list": (),  # a valid command is a `Move`
 }
 """By the group of a command, the types that its sources may have."""
+_MGET: Final = DATA_COMMANDS[b"MGET"]
 _SIZE_RATIO_MIN: Final = 4
 """A set is asked for single members if it has this many times as many. Copying takes one trip."""
 _KEYS_PER_ROUND: Final = 2048
+_LISTED_MAX = 1 << 15
+"""A larger set travels as a DUMP, which is decoded incrementally, unlike an array."""
+_PART_BYTES: Final = 16 << 10
+_SEEN_COUNT: Final = 1 << 12
+"""The members of a union are spread over sets of about this size, which grow without pauses."""
 _FIRST_COUNT: Final = 64
 _GROWTH: Final = 16
 """Of the samples of an intersection with LIMIT, each of which costs two round trips."""
@@ -75,13 +93,20 @@ class Excerpts:
         command: list[bytes],
         copied: CopiedValues,
         ask: Ask,
+        execute: Execute,
         fiber: Fiber,
     ) -> None:
         self.command = [*command]
+        self.result: Result = None
+        """The result of the command, if fetching has already found it."""
+        self.writes: list[list[bytes]] = []
+        """With `result`, the commands that have its effect."""
         self._database = database
         self._spec = spec
         self._copied = copied
         self._ask_in = ask
+        self._execute = execute
+        self._has_foreseen = False
         self._fiber = fiber
         self._types: dict[bytes, str] = {}
         self._counts: dict[bytes, int] = {}
@@ -96,8 +121,13 @@ class Excerpts:
         self._database = wanted[0][0]
         is_first = not self._types
         self._large = {}
+        is_by_pattern = self._spec.find_patterns is not None and not is_first
         for at in range(0, len(wanted), _KEYS_PER_ROUND):
-            self._peek([key for _, key in wanted[at : at + _KEYS_PER_ROUND]])
+            keys = [key for _, key in wanted[at : at + _KEYS_PER_ROUND]]
+            if is_by_pattern:
+                self._of_patterns(keys)
+            else:
+                self._peek(keys)
         if not self._large:
             return []
         if self._spec.find_patterns is not None:
@@ -107,6 +137,28 @@ class Excerpts:
         else:
             self._of_sources()
         return [(self._database, key) for key in self._large]
+
+    def foreseen(self, now_ms: int, count_max: int) -> list[tuple[int, bytes]]:
+        """After the first `fetch`, return further keys that a SORT is certain to look up.
+
+        Without them it would have to run once just to find them missing. The search stops beyond
+        `count_max` keys.
+        """
+        if self._has_foreseen or self._spec.find_patterns is None:
+            return []
+        self._has_foreseen = True
+        if not has_valid_options(self.command):
+            return []
+        names: dict[tuple[int, bytes], None] = {}
+        source, _ = self._copied.peek(self._database, self.command[1], now_ms)
+        for keys in SortReads(self.command).keys_for(source):
+            for key in keys:
+                if key not in self._types:
+                    names[self._database, key] = None
+            self._fiber.spend(len(keys))
+            if len(names) > count_max:
+                break
+        return [*names]
 
     def _ask(self, commands: Iterable[list[bytes]]) -> list[Any]:
         return self._ask_in(self._database, commands)
@@ -181,6 +233,8 @@ class Excerpts:
             self._of_intersection(sources, positions[0])
         elif name[1:].startswith(b"DIFF"):
             self._of_difference(sources)
+        elif name.startswith(b"SUNION"):
+            self._of_union(sources)
         elif name == b"ZRANGESTORE":
             self._of_range(sources[0])
         elif spec.group == "geo":
@@ -207,16 +261,54 @@ class Excerpts:
     # Sets -------------------------------------------------------------------------------------
 
     def _sizes(self, keys: list[bytes]) -> list[int]:
-        sets = [key for key in keys if key not in self._counts]  # among sorted sets
+        sets = [key for key in keys if key not in self._counts]  # of a union, or among sorted sets
         self._counts.update(zip(sets, self._ask([b"SCARD", key] for key in sets), strict=True))
         return [self._counts[key] for key in keys]
 
     def _members(self, key: bytes, count: int = 0) -> list[bytes]:
         """Return so many different members, or with 0 all."""
-        read = [b"ZRANGE", key, b"0", b"%d" % (count - 1)]
-        if self._types[key] == _SET:
-            read = [b"SRANDMEMBER", key, b"%d" % count] if count else [b"SMEMBERS", key]
-        return self._array(self._ask([read])[0])
+        if self._types[key] != _SET:
+            return self._array(self._ask([[b"ZRANGE", key, b"0", b"%d" % (count - 1)]])[0])
+        if count:
+            return self._array(self._ask([[b"SRANDMEMBER", key, b"%d" % count]])[0])
+        members: list[bytes] = []
+        for page in self._pages_of_sets([key]):
+            members += page
+        return members
+
+    def _pages_of_sets(self, keys: list[bytes]) -> Iterator[list[bytes]]:
+        """Yield the members of some sets, one set after the other."""
+        names = [b"SMEMBERS" if size <= _LISTED_MAX else EXACT_DUMP for size in self._sizes(keys)]
+        for reply in self._ask([names[at], key] for at, key in enumerate(keys)):
+            if not isinstance(reply, bytes):
+                yield from pages_of(self._array(reply))
+                continue
+            self._copied.reserve(len(reply))
+            for part in self._fiber.finish(load_incrementally(reply, _PART_BYTES)):
+                assert isinstance(part, SetData), "the key is locked"
+                yield part.members
+                self._fiber.spend(2 * len(part.members))
+
+    def _of_union(self, sources: list[bytes]) -> None:
+        """Find the result of SUNION or SUNIONSTORE. Some source is large, so it is not empty."""
+        keys = [key for key in dict.fromkeys(sources) if self._types[key] == _SET]
+        seen: list[set[bytes]] = [set() for _ in range(1 + sum(self._sizes(keys)) // _SEEN_COUNT)]
+        union: list[Any] = [SET]
+        for page in self._pages_of_sets(keys):
+            for member in page:
+                similar = seen[hash(member) % len(seen)]
+                if member not in similar:
+                    similar.add(member)
+                    union.append(member)
+            self._fiber.spend(len(page))
+        while seen:
+            self._fiber.spend(len(seen.pop()) // 4)
+        self._large, self.result = {}, union
+        if self._spec.is_write:
+            self.result = count = len(union) - 1
+            parts = map(SetData, pages_of(islice(union, 1, None)))
+            payload = self._fiber.finish(dump_incrementally(count, parts))
+            self.writes = as_one_command([restoring(self.command[1], payload, 0)], [b"sunionstore"])
 
     def _samples(self, key: bytes, limit: int) -> Iterator[list[bytes]]:
         """Yield ever more members if there is a limit, and at last all."""
@@ -241,13 +333,14 @@ class Excerpts:
     def _of_intersection(self, sources: list[bytes], first: int) -> None:
         """Reduce all sources to their common members."""
         sizes, options = self._sizes(sources), self.command[first + len(sources) :]
-        has_limit = self._spec.name.endswith(b"CARD") and bool(options)
-        limit = (parse_integer(options[-1]) or 0) if has_limit else 0
-        if not limit and max(sizes) <= _SIZE_RATIO_MIN * min(sizes):
+        is_counted, is_listed = self._spec.name.endswith(b"CARD"), self._spec.name == b"SINTER"
+        limit = (parse_integer(options[-1]) or 0) if is_counted and options else 0
+        saves_work = limit or is_listed or self._spec.name == b"SINTERCARD"
+        if not saves_work and max(sizes) <= _SIZE_RATIO_MIN * min(sizes):
             return
         order = sorted(range(len(sources)), key=sizes.__getitem__)
         keys = [*dict.fromkeys([sources[at] for at in order])]
-        needs_scores = self._types[keys[0]] == _ZSET and not self._spec.name.endswith(b"CARD")
+        needs_scores = self._types[keys[0]] == _ZSET and not is_counted
         common: list[bytes] = []
         columns: list[list[Any]] = []
         for members in self._samples(keys[0], limit):
@@ -263,6 +356,10 @@ class Excerpts:
                 self._fiber.spend(len(keys))
             if len(common) >= limit:
                 break
+        if is_counted or is_listed:
+            self.result = [SET, *common] if is_listed else min(len(common), limit or len(common))
+            self._large = {}
+            return
         for at, key in enumerate(keys):
             if self._types[key] != TYPE_NONE:
                 self._put(key, common, columns[at])
@@ -332,7 +429,25 @@ class Excerpts:
             return True
         return not self._ask_in(target, [[b"EXISTS", self.command[2]]])[0]
 
+    def _of_patterns(self, keys: list[bytes]) -> None:
+        """Fetch the strings and the fields that the patterns of a SORT refer to."""
+        reads, copied, database = SortReads(self.command), self._copied, self._database
+        names = [key for key in keys if reads.may_get(key)] if reads.fields else keys
+        if names:
+            mget = [b"MGET", *names]
+            for at, text in enumerate(self._array(self._execute(database, _MGET, mget))):
+                copied.strings[database, names[at]] = text
+        if reads.fields:
+            hashes = [k for k in keys if copied.strings.setdefault((database, k), None) is None]
+            hashes = [key for key in hashes if reads.may_get_fields(key)]
+            for at, reply in enumerate(self._ask([b"HMGET", key, *reads.fields] for key in hashes)):
+                if reply != WRONG_TYPE:
+                    del copied.strings[database, hashes[at]]
+                    self._types[hashes[at]] = _HASH
+                    self._put(hashes[at], reads.fields, self._array(reply))
+
     def _of_sort(self) -> None:
+        """Reduce the large values of the keys that a SORT names. Its patterns may name them too."""
         reads, source = SortReads(self.command), self.command[1]
         hashes = [key for key in self._large if reads.fields and self._types[key] == _HASH]
         for at, reply in enumerate(self._ask([b"HMGET", key, *reads.fields] for key in hashes)):

@@ -15,13 +15,13 @@ from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, REPORTS_CALLS, REPORTS_READS, RUN
 from rafter_kv.data.search.protocol import OBSTRUCTING
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
+from rafter_kv.server.dispatch.splitter import owner_of
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.script_effects.evaluator import NO_MEMORY_LEFT
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment, ScriptRun, killed
 from rafter_kv.server.script_effects.searches import LockedSearch, SearchBudget, unpack_user
 from rafter_kv.server.transactions.cluster_data import ClusterData
 from rafter_kv.server.transactions.contention import Member
-from rafter_kv.server.transactions.cross_group import groups_of
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.participants import Participants
 
@@ -129,11 +129,11 @@ class StepRunner:
         elif spec.name not in RUNNING_SCRIPTS:
             take(data.manage(spec, command))
         else:
-            groups: set[int] | None = None
+            group = 0
             if self.forwards_scripts and len(results) > 1 and transaction.messages is None:
-                groups = groups_of(data.participants.table.group_by_slot, spec, command)
-            if groups and len(groups) == 1:
-                data.forward(min(groups), step.database, [RUN, transaction.user, *command], take)
+                group = owner_of(data.participants.table, spec, command)
+            if group > 0:
+                data.forward(group, step.database, [RUN, transaction.user, *command], take)
             else:
                 take(self._run_script(data, transaction, step))
 

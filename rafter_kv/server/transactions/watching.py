@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.sessions.completion import deliver
 from rafter_kv.costs import pages_of
 from rafter_kv.data.machine.steps import WATCH
-from rafter_kv.data.state.databases import with_database
+from rafter_kv.data.state.databases import DATABASES, with_database
 from rafter_kv.results import OK, Result
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, Answers, joined_error
@@ -54,12 +54,19 @@ def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
 
 def check_tokens(groups: Groups, transaction: Transaction, end: End) -> None:
     """Read whether the watched keys are unchanged so far. A commit has to check them again."""
-    watched = transaction.watched or {}
-    tokens: list[Result] = [[token] for token in watched.values()]
-    answers = Answers(transaction.source, len(watched), partial(_compare, tokens, end))
-    for at, (database, key) in enumerate(watched):
-        request = with_database(database, [WATCH, key])
-        groups.submit(groups.group_by_slot[slot_of(key)], request, False, answers, at)
+    group_by_slot = groups.table.group_by_slot
+    requests: dict[int, tuple[list[bytes], list[bytes]]] = {}  # by group and database
+    for (database, key), token in (transaction.watched or {}).items():
+        place = group_by_slot[slot_of(key)] * DATABASES + database
+        if place not in requests:
+            requests[place] = with_database(database, [WATCH]), []
+        request, of_request = requests[place]
+        request.append(key)
+        of_request.append(token)
+    tokens: list[Result] = [[*each] for _, each in requests.values()]
+    answers = Answers(transaction.source, len(requests), partial(_compare, tokens, end))
+    for at, (place, (request, _)) in enumerate(requests.items()):
+        groups.submit(place // DATABASES, request, False, answers, at)
 
 
 def _compare(tokens: list[Result], end: End, replies: list[Result]) -> None:
@@ -74,9 +81,10 @@ def _reply(slot: ReplySlot, position: int, hold: ConnectionHold, result: Result)
 
 def _ask(connection: ClientConnection, keys: list[bytes], reply: Callable[[Result], None]) -> None:
     groups = connection.groups
+    group_by_slot = groups.table.group_by_slot
     parts: dict[int, list[bytes]] = {}
     for key in keys:
-        parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
+        parts.setdefault(group_by_slot[slot_of(key)], []).append(key)
     take = partial(_take_tokens, connection, [*parts.values()], reply)
     tokens = Answers(connection, len(parts), take)
     for part, (group, of_group) in enumerate(parts.items()):
@@ -95,9 +103,11 @@ def _take_tokens(
         return
     error = joined_error(replies, False)
     if error is None:
+        watched, database = client.watched, client.database
         for keys, tokens in zip(parts, replies, strict=True):
             assert isinstance(tokens, list)
-            for key, token in zip(keys, tokens, strict=True):
+            for at, key in enumerate(keys):
+                token = tokens[at]
                 assert isinstance(token, bytes)
-                client.watched[client.database, key] = token
+                watched[database, key] = token
     reply(error or OK)

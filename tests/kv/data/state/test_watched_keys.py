@@ -74,9 +74,9 @@ def test_flushed_and_exchanged_databases_have_changed() -> None:
 def test_tokens_of_another_replica_count_as_changed() -> None:
     databases, keys = Databases(), WatchedKeys(1)
     watched = watch(keys, databases, 0, b"a")
-    other = WatchedKeys(2)
-    assert watch(other, databases, 0, b"a") != watched
-    assert not other.are_unchanged(databases, watched, 0)
+    of_other, other = Databases(), WatchedKeys(2)
+    assert watch(other, of_other, 0, b"a") != watched
+    assert not other.are_unchanged(of_other, watched, 0)
 
 
 def test_beyond_the_bound_the_first_key_counts_as_changed() -> None:

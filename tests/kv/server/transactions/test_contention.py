@@ -70,3 +70,33 @@ def test_after_a_watch_that_failed_exec_runs_only_if_another_has_succeeded() -> 
             client.front.failure = None
             client.run(again)
             assert client.multi("INCR a") == reply
+
+
+def test_those_that_only_watch_a_common_key_share_a_commit() -> None:
+    with crowd() as clients:
+        with stalled(clients[0]):
+            for client in clients:
+                client.run("WATCH c")
+                client.post(*TRANSFER)
+        assert [each.replies(4)[3] for each in clients] == [[n, -n] for n in range(1, 6)]
+        assert len(clients[0].requests(DECIDE)) == 2
+
+
+def test_a_watcher_fails_if_an_earlier_watcher_of_its_commit_writes_the_key() -> None:
+    with crowd() as clients:
+        with stalled(clients[0]):
+            for number, client in enumerate(clients[:4]):
+                client.run("WATCH c")
+                client.post("MULTI", "INCR a", "INCR c" if number == 2 else "INCR b", "EXEC")
+        assert [each.replies(4)[3] for each in clients[:4]] == [[1, 1], [2, 2], [3, 1], None]
+
+
+def test_a_stale_watcher_fails_beside_a_fresh_watcher_of_the_same_key() -> None:
+    with crowd() as clients:
+        with stalled(clients[0]):
+            clients[0].post(*TRANSFER)
+            clients[1].run("WATCH c")
+            clients[1].post(*TRANSFER)
+            clients[2].pipeline("SET c changed", "WATCH c")
+            clients[2].post(*TRANSFER)
+        assert [each.replies(4)[3] for each in clients[:3]] == [[1, -1], None, [2, -2]]

@@ -54,7 +54,7 @@ def test_without_an_answer_to_the_decision_the_outcome_is_left_to_the_leaders() 
 
 def test_too_many_keys_lock_their_whole_group() -> None:
     locks = LockSet()
-    locks.add(1, [b"%d" % number for number in range(LOCKED_KEYS_MAX + 1)])
+    locks.add(1, {b"%d" % number: None for number in range(LOCKED_KEYS_MAX + 1)})
     for group in (1, 2):
-        locks.add(group, [b"a"])
+        locks.add_key(group, b"a")
     assert locks.by_group == {1: None, 2: {b"a": None}}

@@ -14,7 +14,7 @@ def test_each_group_is_asked_once_and_later_commands_wait() -> None:
         assert [client.reply() for _ in range(2)] == [b"+OK\r\n"] * 2
         assert client.reply() == b"*0\r\n"
         asked = [command for _, command, _ in server.front_end.submitted]
-        assert [command[0] for command in asked] == [b"RAFTER.WATCH"] * (4 + len(keys))  # EXEC too
+        assert [command[0] for command in asked] == [b"RAFTER.WATCH"] * 8  # by EXEC too
         assert sorted(key for command in asked[:4] for key in command[1:]) == sorted(keys)
 
 
