@@ -124,6 +124,9 @@ class Counter(engine.Counter):
     WAITING_FOR_KEYS = counter(
         "Batches that wait for locked keys in groups led here.", info="Raft.waiting_for_keys"
     )
+    SPANNING_KEYS = counter(
+        "Keys that cross-group transactions keep locking in groups led here; at most 8."
+    )
 
     # Pub/Sub and client-side caching
     CHANNELS = counter("Channels with subscribers.", info="Stats.pubsub_channels")

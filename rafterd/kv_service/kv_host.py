@@ -17,6 +17,7 @@ from rafterd.kv_service.kv_routing import KvRouting
 from rafterd.kv_service.leader.blocked_at_leader import WaiterId
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.kv_service.leader.script_hooks import ScriptHooks
+from rafterd.kv_service.recurring_locks import Locks, RecurringLocks
 from rafterd.kv_service.router.follower_reads import FollowerReads
 from rafterd.multiraft.condition import condition_of
 from rafterd.multiraft.engine.replica import Replica
@@ -56,6 +57,7 @@ class KvHost(KvRouting, GroupHost):
         rounds = self.rounds
         rounds.router, rounds.rerouter, rounds.reads = self.router, self.rerouter, self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
+        self.recurring_locks = RecurringLocks()
         self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self._trimming = FeedTrimming(self.lanes, self.services)
         self._blocked_feeds = BlockedFeeds(self.services, self._shared.shards)
@@ -100,6 +102,13 @@ class KvHost(KvRouting, GroupHost):
         self._trimming.housekeep()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
+        self.recurring_locks.sample(self._locks(), self._loop.time())
+        self._counters[Counter.SPANNING_KEYS] = len(self.recurring_locks.keys)
+
+    def _locks(self) -> Locks:
+        for service in self.services.values():
+            if not service.locked_keys.is_idle:
+                yield from service.locked_keys.keys_by_transaction().items()
 
     def _deliver_feeds(self, group: int) -> None:
         self._blocked_feeds.watch(group)

@@ -11,7 +11,7 @@ from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.server.commands.local_command import NO_SCRIPT, REGISTRY, server_commands
 from rafter_kv.server.commands.long_handlers import ask_shards
 from rafter_kv.server.commands.permissions import why_forbidden
-from rafter_kv.server.front_end.monitoring.command_watch import PROFILE
+from rafter_kv.server.front_end.monitoring.command_watch import PROFILE, SPANNING_KEYS
 from rafter_kv.server.front_end.monitoring.load_profile import FIELDS, VIEWERS_MAX, Ranking
 
 if TYPE_CHECKING:
@@ -29,14 +29,26 @@ local: Final = server_commands(group="server")
        level=EXECUTION_TIMES_LEVEL, categories=("dangerous",),
        differs="See [monitoring](monitoring.md#finding-the-load).")  # fmt: skip
 def _top(connection: ClientConnection, command: list[bytes]) -> Result:
-    """RAFTER.TOP seconds: also samples for the connection's next call, if that comes so soon."""
+    """RAFTER.TOP seconds | SPANNING.
+
+    The first form also samples for the connection's next call, if that comes within the seconds.
+    The second lists the keys that cross-group transactions keep locking on this node.
+    """
+    # Whoever may read the slow log sees the keys and addresses of all clients anyway.
+    is_admin = why_forbidden(connection.user, REGISTRY[b"SLOWLOG"], [b"SLOWLOG", b"GET"]) is None
+    if command[1].upper() == b"SPANNING":
+        if not is_admin:
+            return "-NOPERM RAFTER.TOP SPANNING needs the permission for SLOWLOG GET"
+        return ask_shards(connection, [SPANNING_KEYS], _all_keys)
     seconds = parse_integer(command[1])
     if seconds is None or not 0 <= seconds <= SECONDS_MAX:
         return f"-ERR seconds must be an integer from 0 to {SECONDS_MAX}"
-    # Whoever may read the slow log sees the keys and addresses of all clients anyway.
-    is_admin = why_forbidden(connection.user, REGISTRY[b"SLOWLOG"], [b"SLOWLOG", b"GET"]) is None
     query = [PROFILE, connection.client_id, seconds, is_admin]
     return ask_shards(connection, query, partial(_join, is_admin))
+
+
+def _all_keys(answers: list[Any]) -> Result:
+    return [key for keys in answers for key in keys or ()]
 
 
 def _join(is_admin: bool, answers: list[Any]) -> Result:

@@ -50,7 +50,7 @@ from rafter_kv.tools.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.tools.cli.reshard import reshard
 from rafter_kv.tools.cli.restore import restore
 from rafter_kv.tools.cli.status import write_status
-from rafter_kv.tools.cli.top import top
+from rafter_kv.tools.cli.top import top, with_spanning_keys
 from rafter_kv.tools.cli.upgrade import upgrade
 from rafter_kv.tools.cli.watch import watch
 
@@ -368,7 +368,7 @@ def status(settings: Settings, is_full: bool) -> None:
     group has no leader.
     """
     with settings.client() as client:
-        found = fetch_status(client)
+        found = with_spanning_keys(client, fetch_status(client))
     write_status(found, settings.output(default="table"), is_full=is_full)
     if lost := groups_without_quorum(found):
         complain(f"Group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")

@@ -91,6 +91,7 @@ def problems_of(status: ClusterStatus, certificate_days_min: int | None = None) 
 def warnings_of(status: ClusterStatus) -> list[str]:
     """Return a line for each risk that does not make the cluster unhealthy."""
     found = [*_saturation(status), *_expiring(status, EXPIRY_WARNING_DAYS), *room_advice(status)]
+    found += _spanning(status)
     zones = {cell_text(row.get("zone")) for row in status.nodes}
     if (critical := critical_zones(status)) and not problems_of(status):
         found.append(
@@ -102,6 +103,11 @@ def warnings_of(status: ClusterStatus) -> list[str]:
         if zone not in zones
     ]
     return found
+
+
+def nodes_with_spanning_keys(status: ClusterStatus) -> list[int]:
+    """Return the nodes on which cross-group transactions keep locking the same keys."""
+    return sorted({number_of(row.get("node")) for row in status.shards if row.get("spanning_keys")})
 
 
 def is_up(node: Record) -> bool:
@@ -247,6 +253,17 @@ def _saturation(status: ClusterStatus) -> Iterator[str]:
         )
         queue = f", and commands queue {max(delays):,} ms for a leader" if any(delays) else ""
         yield f"shard {listed(shards)} of node {node} is saturated: {max(percents)}% busy{queue}"
+
+
+def _spanning(status: ClusterStatus) -> Iterator[str]:
+    if nodes := nodes_with_spanning_keys(status):
+        is_fixed = cell_text(status.others.get("sharding")) != "auto"
+        yield (
+            f"cross-group transactions keep locking the same keys on node {listed(nodes)}, which "
+            "makes a job queue several times slower. Give the keys that are used together one "
+            "{tag}" + ", or run `rafter-cli reshard auto`" * is_fixed + "; see "
+            "docs/guides/monitoring.md#keys-that-span-groups"
+        )
 
 
 def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:

@@ -6,17 +6,25 @@ import itertools
 import math
 import signal
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Any, Final
 
 import click
 
 from rafter_kv.client.client import Client
-from rafter_kv.client.cluster_status import Record, fetch_status, number_of, record_of, records_of
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    Record,
+    fetch_status,
+    number_of,
+    record_of,
+    records_of,
+)
 from rafter_kv.client.connection import Endpoint, RafterError, Unavailable
 from rafter_kv.terminal.output import Output, cell_text
 from rafter_kv.terminal.printing import complain, printable
+from rafter_kv.tools.cli.diagnosis import nodes_with_spanning_keys
 from rafter_kv.tools.cli.options import SECONDS, Settings, pass_settings
 
 _COMMAND: Final = "RAFTER.TOP"
@@ -94,11 +102,25 @@ def _shards_by_endpoint(client: Client) -> dict[Endpoint, int]:
     rows = [row for row in fetch_status(client).nodes if row.get("client")]
     if len(rows) == 1 and client.endpoint is not None:
         return {client.endpoint: number_of(rows[0].get("shards"))}
-    found = {}
-    for row in rows:
-        host, _, port = cell_text(row["client"]).rpartition(":")
-        found[Endpoint(host.strip("[]"), int(port))] = number_of(row.get("shards"))
-    return found
+    return {_endpoint_of(row): number_of(row.get("shards")) for row in rows}
+
+
+def _endpoint_of(node: Record) -> Endpoint:
+    host, _, port = cell_text(node["client"]).rpartition(":")
+    return Endpoint(host.strip("[]"), int(port))
+
+
+def with_spanning_keys(client: Client, status: ClusterStatus) -> ClusterStatus:
+    """Add `spanning_keys` to each node that reports some, and that tells this user their names."""
+    wanted = nodes_with_spanning_keys(status)
+    is_alone = len(status.nodes) == 1 and not status.others.get("gateways")
+    nodes = [{**row} for row in status.nodes]
+    for row in nodes:
+        if row.get("id") in wanted and row.get("client"):
+            connected = nullcontext(client) if is_alone else client.at(_endpoint_of(row))
+            with suppress(RafterError), connected as asked:
+                row["spanning_keys"] = asked.call(_COMMAND, "SPANNING", read_only=True)
+    return status._replace(nodes=nodes)
 
 
 class _Node:

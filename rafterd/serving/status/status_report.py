@@ -55,8 +55,8 @@ _SHOWN_FIELDS = (*_ACTIVITY_FIELDS, "index_percent", "indexes_failed", "lag_seco
 _FULL_AT = _SHARD_FIELDS.index("disk_full")
 _SPACE_AT = len(_SHARD_FIELDS)
 """Where the row of a shard has the fields of `Space`."""
-_LAST_FIELDS = ("busy_percent", "queue_ms", "saturated", "clock_error_ms")
-"""Release 0.8.0 does not report the last one."""
+_LAST_FIELDS = ("busy_percent", "queue_ms", "saturated", "clock_error_ms", "spanning_keys")
+"""Release 0.8.0 does not report the last two."""
 _LAST_AT = _SPACE_AT + len(Space._fields)
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
@@ -126,6 +126,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.QUEUE_MS),
             shared.get(shard, Counter.IS_SATURATED),
             shared.get(shard, Counter.CLOCK_ERROR_MS),
+            shared.get(shard, Counter.SPANNING_KEYS),
         ]
         for shard in range(shared.shards)
     ]

@@ -43,6 +43,8 @@ FORGET_LATENCIES: Final = "forget-latencies"
 PROFILE: Final = "profile"
 """client, seconds, is_admin: the items of the report of that client's profile, if any, and begins
 the next; None if there are too many"""
+SPANNING_KEYS: Final = "spanning-keys"
+"""the keys that cross-group transactions keep locking in the groups that it leads"""
 PAUSE: Final = "pause"
 """until_seconds, holds_all: see `ClientPause.begin`"""
 UNPAUSE: Final = "unpause"

@@ -9,6 +9,7 @@ import pytest
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint, ServerError
+from rafter_kv.server.front_end.monitoring.command_watch import SPANNING_KEYS
 from rafter_kv.server.front_end.monitoring.load_profile import VIEWERS_MAX
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 
@@ -58,3 +59,15 @@ def test_viewers_are_limited_and_cost_nothing_once_they_stop_asking(server: Fake
 def test_a_wrong_duration_is_refused(server: FakeServer, seconds: str) -> None:
     with connect(server) as viewer, pytest.raises(ServerError, match="from 0 to 600"):
         viewer.call("RAFTER.TOP", seconds)
+
+
+def test_spanning_keys_are_shown_only_to_those_who_may_read_the_slow_log(
+    server: FakeServer,
+) -> None:
+    server.front_end.clients.watch.answers[SPANNING_KEYS] = lambda _: [b"wait"]
+    with connect(server) as viewer:
+        assert viewer.call("RAFTER.TOP", "spanning") == [b"wait"]
+        viewer.call("ACL", "SETUSER", "app", "on", ">secret", "+@all", "-slowlog")
+        viewer.call("AUTH", "app", "secret")
+        with pytest.raises(ServerError, match="NOPERM"):
+            viewer.call("RAFTER.TOP", "SPANNING")
