@@ -73,7 +73,7 @@ def test_a_node_reports_its_shared_memory_counters(config: Config, shared: Share
     shared.set_group(1, GroupCounter.STATE, GroupState.STARTING)
     version, shards, groups, *_ = local_report(shared)
     assert isinstance(version, str)
-    assert shards == [[0, ShardState.DRAINING, 3, *[0] * 20]]
+    assert shards == [[0, ShardState.DRAINING, 3, *[0] * 21]]
     assert groups == [
         [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, *[0] * 12],
         [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, *[0] * 12],
