@@ -7,6 +7,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
+from rafter_core.entries import new_tuple
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.packed import unpack_listpack
 from rafter_kv.data.rdb.primitives import read_count, read_integer, read_length, read_string
@@ -49,7 +52,9 @@ def read_stream(kind: int, source: Source, part_bytes: int) -> Iterator[StreamDa
                 raise RdbError("the entries of a stream are not in order")
             previous = entry.id
             entries.append(entry)
-            size_bytes += sum(map(len, entry.fields)) + _ENTRY_BYTES
+            size_bytes += _ENTRY_BYTES
+            for field in entry.fields:
+                size_bytes += len(field)
         if not count and entries:
             first_id = entries[0].id
         if size_bytes > part_bytes:
@@ -187,7 +192,8 @@ def _unpack_entries(base: StreamId, elements: list[bytes]) -> Iterator[StreamEnt
         sequence = (base[1] + source.number()) & _UINT64_MAX
         if flags & _SAME_FIELDS:
             values = source.take(len(names))
-            fields = [text for pair in zip(names, values, strict=True) for text in pair]
+            fields = names * 2
+            fields[::2], fields[1::2] = names, values
         else:
             fields = source.take(2 * source.number())
         source.take(1)
@@ -195,11 +201,12 @@ def _unpack_entries(base: StreamId, elements: list[bytes]) -> Iterator[StreamEnt
             deleted -= 1
         else:
             present -= 1
-            yield StreamEntry((milliseconds, sequence), fields)
+            yield new_tuple(StreamEntry, ((milliseconds, sequence), fields))
     if present or deleted:
         raise RdbError("a listpack of a stream has another number of entries than it says")
 
 
+@mypyc_attr(native_class=False)
 class PendingColumns:
     """Implements `PendingEntries` once each entry `is_assigned`. Equals a list of the same.
 

@@ -7,6 +7,7 @@ from heapq import merge
 from itertools import chain, groupby
 from typing import Final
 
+from rafter_core.entries import new_tuple
 from rafter_core.features import COLLECTIONS_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE, Incremental, finish
 from rafter_kv.costs import CHANGE_COST, pages_of
@@ -44,8 +45,8 @@ def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
 
     The stream must not change until its pending entries have been iterated.
     """
-    for entries in pages_of(stream.entries.items(), CHANGE_COST):
-        yield StreamData([StreamEntry(_plain_id(at), fields) for at, fields in entries])
+    for entries in pages_of(stream.entries.items()):
+        yield StreamData([new_tuple(StreamEntry, (_plain_id(at), each)) for at, each in entries])
     whole = StreamData(
         entries=[],
         last_id=_plain_id(stream.last_id),
@@ -86,7 +87,7 @@ def keep_stream(parts: Iterator[StreamData]) -> Incremental[Stream]:
     stream, data = Stream(), StreamData([])
     size_bytes = 0
     for data in parts:
-        size_bytes += sum(sum(map(len, entry.fields)) for entry in data.entries)
+        size_bytes += sum(map(len, chain.from_iterable([each.fields for each in data.entries])))
         check_expansion(size_bytes)
         yield STEPS_PER_SLICE  # to read the part, which may have no entries
         for entries in pages_of(data.entries, CHANGE_COST):
