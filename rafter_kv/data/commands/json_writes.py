@@ -16,15 +16,14 @@ from rafter_kv.data.commands.json_access import (
     no_match,
     store,
     take_matches,
-    take_text,
+    take_root,
     write_matches,
 )
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.growth_rules import Multiplies
-from rafter_kv.data.json.edits import addition, edited, outermost, removals
+from rafter_kv.data.json.edits import Revision, addition, edited, outermost, removals
 from rafter_kv.data.json.merging import merge
 from rafter_kv.data.json.nodes import OBJECT, Node, root_of
-from rafter_kv.data.json.output import Output
 from rafter_kv.data.json.parser import TOO_LARGE, canonical
 from rafter_kv.data.json.path_syntax import (
     Name,
@@ -75,7 +74,7 @@ def json_set(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         text = short_canonical(arguments[3]) if path in (b"$", b".") else None
         if text is not None:
             is_taken(keyspace, arguments[1], now_ms)
-            store(keyspace, arguments[1], text, b"json.set")
+            store(keyspace, arguments[1], root_of(text), b"json.set")
             return OK
     return run_inline(_set(keyspace, arguments, now_ms))
 
@@ -85,17 +84,17 @@ def _set(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     if len(arguments) > 4 and (len(arguments) > 5 or condition not in (b"NX", b"XX")):
         return SYNTAX_ERROR
     path = parse_path(arguments[2])
-    old = yield from take_text(keyspace, arguments[1], now_ms)
-    text = yield from _with_value(old, path, arguments[3], condition, keyspace)
-    if text is None:
+    old = yield from take_root(keyspace, arguments[1], now_ms)
+    new = yield from _with_value(old, path, arguments[3], condition, keyspace)
+    if new is None:
         return None
-    store(keyspace, arguments[1], text, b"json.set")
+    store(keyspace, arguments[1], new, b"json.set")
     return OK
 
 
 def _with_value(
-    old: bytes | None, path: Path, value: bytes, condition: bytes, keyspace: KeySpace
-) -> Incremental[bytes | None]:
+    old: Node | None, path: Path, value: bytes, condition: bytes, keyspace: KeySpace
+) -> Incremental[Node | None]:
     """Return a document after JSON.SET, or None if nothing is set."""
     bytes_max = write_limit(keyspace)
     if old is None or path.is_root:
@@ -104,7 +103,7 @@ def _with_value(
             return None
         if not path.is_root:
             raise CommandError(_NOT_AT_ROOT)
-        return value
+        return root_of(value)
     added = None if condition == b"NX" else [value]
     matches = yield from write_matches(keyspace, old, path, added, "")
     if condition == (b"NX" if matches.nodes else b"XX"):
@@ -115,7 +114,7 @@ def _with_value(
     depth = yield from depth_of_deepest(matches.nodes)
     value = yield from canonical(value, bytes_max, DEPTH_MAX - depth)
     may_nest = any(segment.is_deep for segment in path.query.segments)
-    room_bytes, end = max(bytes_max, len(old)), 0
+    room_bytes, end = max(bytes_max, old.size), 0
     for node in draining(matches.nodes):
         if node.begin >= end and not may_nest:
             room_bytes, end = room_bytes - len(value), node.end
@@ -126,7 +125,7 @@ def _with_value(
     return (yield from edited(old, matches.edits, bytes_max))
 
 
-def _with_member(old: bytes, path: Path, value: bytes, bytes_max: int) -> Incremental[bytes | None]:
+def _with_member(old: Node, path: Path, value: bytes, bytes_max: int) -> Incremental[Node | None]:
     """Add the member that a path without matches names. Returns None if it has no object."""
     segments = path.query.segments
     last = segments[-1].selectors[0]
@@ -140,12 +139,12 @@ def _with_member(old: bytes, path: Path, value: bytes, bytes_max: int) -> Increm
         return None
     value = yield from canonical(value, bytes_max, DEPTH_MAX - len(segments))
     at, _, label = addition(parents[0], b"," + last.label)
-    output = Output(bytes_max, TOO_LARGE)
-    output.copy(old, 0, at)
+    output = Revision(old, bytes_max)
+    output.copy(old.source, 0, at)
     output.add(label)
     output.add(value)
-    output.copy(old, at, len(old))
-    return (yield from output.cut(0))
+    output.copy(old.source, at, old.end)
+    return (yield from output.finishing())
 
 
 def _any_has_wildcards(arguments: Arguments) -> bool:
@@ -162,21 +161,22 @@ def json_mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     """JSON.MSET key path value [key path value ...]."""
     if len(arguments) % 3 != 1:
         return wrong_arity(arguments[0])
-    texts: dict[bytes, bytes] = {}
+    roots: dict[bytes, Node] = {}
     edited_bytes = 0
     for at in range(1, len(arguments), 3):
         key, path = arguments[at], parse_path(arguments[at + 1])
-        old = texts.get(key) or (yield from take_text(keyspace, key, now_ms))
-        text = yield from _with_value(old, path, arguments[at + 2], b"", keyspace)
-        if text is None:
+        earlier = roots.get(key)
+        old = earlier or (yield from take_root(keyspace, key, now_ms))
+        new = yield from _with_value(old, path, arguments[at + 2], b"", keyspace)
+        if new is None:
             raise no_match(path)
-        edited_bytes += 0 if path.is_root else len(text) - len(texts.get(key, b""))
+        edited_bytes += 0 if path.is_root else new.size - (earlier.size if earlier else 0)
         if edited_bytes > _EDITED_DOCUMENTS_MAX * write_limit(keyspace):
             return _TOO_MANY_EDITED
-        texts[key] = text
+        roots[key] = new
         yield 8 + len(path.text)
-    for key in [*texts]:
-        store(keyspace, key, texts.pop(key), b"json.mset")
+    for key in [*roots]:
+        store(keyspace, key, roots.pop(key), b"json.mset")
         yield 8
     return OK
 
@@ -187,34 +187,35 @@ def json_mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
 def json_merge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """JSON.MERGE key path patch. Where nothing exists yet, it is like JSON.SET."""
     path, bytes_max = parse_path(arguments[2]), write_limit(keyspace)
-    old = yield from take_text(keyspace, arguments[1], now_ms)
-    matches: Matches | None = None
-    if old is not None:
-        matches = yield from write_matches(keyspace, old, path, [arguments[3]], OBJECT)
-    text: bytes | None
-    if matches is not None and matches.nodes:
-        text = yield from _merged(matches, arguments[3], bytes_max)
+    old = yield from take_root(keyspace, arguments[1], now_ms)
+    new: Node | None
+    if old is None:
+        new = yield from _with_value(None, path, arguments[3], b"", keyspace)
     else:
-        text = yield from _with_value(old, path, arguments[3], b"", keyspace)
-    if text is None:
+        matches = yield from write_matches(keyspace, old, path, [arguments[3]], OBJECT)
+        if matches.nodes:
+            new = yield from _merged(matches, arguments[3], bytes_max)
+        else:
+            new = yield from _with_member(old, path, arguments[3], bytes_max)
+    if new is None:
         return None
-    store(keyspace, arguments[1], text, b"json.merge")
+    store(keyspace, arguments[1], new, b"json.merge")
     return OK
 
 
-def _merged(matches: Matches, patch: bytes, bytes_max: int) -> Incremental[bytes]:
-    old, at = matches.text, 0
+def _merged(matches: Matches, patch: bytes, bytes_max: int) -> Incremental[Node]:
+    old, at = matches.root, 0
     depth = yield from depth_of_deepest(matches.nodes)
     patch = yield from canonical(patch, bytes_max, DEPTH_MAX - depth)
     spans = yield from outermost(matches.nodes, False)
     matches.budget.spend((len(spans) - 1) * (len(patch) // _PATCH_BYTES_PER_STEP))
-    output = Output(max(bytes_max, len(old)), TOO_LARGE)
+    output = Revision(old, max(bytes_max, old.size))
     for begin, end, _ in draining(spans):
-        output.copy(old, at, begin)
-        yield from merge(Node(old, begin, begin, end, 0), root_of(patch), output)
+        output.copy(old.source, at, begin)
+        yield from merge(old.child(begin, begin, end), root_of(patch), output)
         at = end
-    output.copy(old, at, len(old))
-    return (yield from output.cut(0))
+    output.copy(old.source, at, old.end)
+    return (yield from output.finishing())
 
 
 @command(b"JSON.DEL", -2, WRITE, "8.0.0", "Deletes the JSON values at a path.", PER_DOCUMENT,
@@ -231,7 +232,7 @@ def json_del(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
         keyspace.remove(key, b"json.del")
         return 1
     matches = yield from take_matches(keyspace, key, path, now_ms)
-    matches.edits, count = yield from removals(matches.text, matches.nodes)
+    matches.edits, count = yield from removals(matches.root.source, matches.nodes)
     yield from matches.saving(keyspace, key, b"json.del")
     return count
 
@@ -250,7 +251,7 @@ def json_clear(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increme
         yield 2
     spans = yield from outermost(changing, False)
     for begin, end, _ in draining(spans):
-        empty = {b"[": b"[]", b"{": b"{}"}.get(matches.text[begin : begin + 1], b"0")
+        empty = {b"[": b"[]", b"{": b"{}"}.get(matches.root.source[begin : begin + 1], b"0")
         matches.edits.append((begin, end, empty))
         yield 2
     count = len(matches.edits)

@@ -25,16 +25,19 @@ def _have_same_text(one: Node, other: Node) -> Incremental[bool]:
         piece = one.source[one.begin + at : min(one.begin + at + WINDOW_BYTES, one.end)]
         if not other.source.startswith(piece, other.begin + at):
             return False
-        yield 4
+        if at:
+            yield 4
     return True
 
 
 def are_equal(left: Node, right: Node, budget: Budget, is_strict: bool) -> Incremental[bool]:
-    """Return whether two values are equal. With `is_strict`, no integer equals a double."""
+    """Return whether two values are equal. With `is_strict`, no integer equals a double.
+
+    The caller yields the cost of comparing two short values without children.
+    """
     pairs = [(left, right)]
     while pairs:
         one, other = pairs.pop()
-        yield 4
         if one.is_number and other.is_number:
             if one.number() != other.number() or (is_strict and one.kind != other.kind):
                 return False
@@ -57,5 +60,5 @@ def are_equal(left: Node, right: Node, budget: Budget, is_strict: bool) -> Incre
             if partner is None:
                 return False
             pairs.append((child, partner))
-            yield 2
+            yield 8
     return True

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -17,10 +16,14 @@ from rafter_kv.data.json.scanning import (
     OPEN_ARRAY,
     OPEN_OBJECT,
     QUOTE,
+    SHORT_BYTES,
     UNCOUNTED,
     WINDOW_BYTES,
     Cursor,
+    short_end,
+    short_name_end,
 )
+from rafter_kv.data.json_outline import Outline
 from rafter_kv.results import joining
 
 # The kinds of values, as JSON.TYPE names them.
@@ -36,31 +39,30 @@ _KINDS: Final = {
     OPEN_OBJECT: OBJECT, OPEN_ARRAY: ARRAY, QUOTE: STRING, ord("t"): BOOLEAN, ord("f"): BOOLEAN,
     ord("n"): NULL,
 }  # fmt: skip
-_SHORT_BYTES: Final = 512
-_CHILD_COST: Final = 8
+_CHILD_COST: Final = 4
 _FALSE_HIT_STEPS: Final = 8
 """For each member that has the wanted name inside. Part of the state machine."""
 _PAGE_NODES: Final = 64
 _SEARCHED_BYTES: Final = 256 << 10
-_STRING: Final = rb'"[^"\\]*(?:\\.[^"\\]*)*"'
-
-
-def _container(depth: int) -> bytes:
-    inner = _STRING + b"|" + _container(depth - 1) if depth > 1 else _STRING
-    return rb'[\[{][^"\[\]{}]*(?:(?:%b)[^"\[\]{}]*)*[\]}]' % inner
-
-
-_SHORT_NAME: Final = re.compile(_STRING)
-_SHORT_VALUE: Final = re.compile(rb"[-+.\w]+|%b|%b" % (_STRING, _container(4)))
 
 
 class Node:
     """The value `source[begin:end]`. If it is a member, its name and colon begin at `head`."""
 
-    __slots__ = ("begin", "depth", "end", "head", "source")
+    __slots__ = ("begin", "depth", "end", "head", "outline", "source")
 
-    def __init__(self, source: bytes, head: int, begin: int, end: int, depth: int) -> None:
+    def __init__(
+        self,
+        source: bytes,
+        head: int,
+        begin: int,
+        end: int,
+        depth: int,
+        outline: Outline | None = None,
+    ) -> None:
         self.source = source
+        self.outline = outline
+        """That of the whole `source`, if it has one."""
         self.head = head
         self.begin = begin
         self.end = end
@@ -86,7 +88,11 @@ class Node:
 
     @property
     def is_number(self) -> bool:
-        return self.source[self.begin] not in _KINDS
+        return QUOTE < self.source[self.begin] < OPEN_ARRAY  # a minus sign or a digit
+
+    @property
+    def is_string(self) -> bool:
+        return self.source[self.begin] == QUOTE
 
     @property
     def kind(self) -> str:
@@ -109,10 +115,14 @@ class Node:
         """Return the name of a member, as a string."""
         return Node(self.source, self.head, self.head, self.begin - 1, self.depth)
 
+    def child(self, head: int, begin: int, end: int) -> Node:
+        """Return the child at these positions."""
+        return Node(self.source, head, begin, end, self.depth + 1, self.outline)
 
-def root_of(text: bytes) -> Node:
+
+def root_of(text: bytes, outline: Outline | None = None) -> Node:
     """Return the whole of a canonical text."""
-    return Node(text, 0, 0, len(text), 0)
+    return Node(text, 0, 0, len(text), 0, outline)
 
 
 def characters_end(text: bytes, at: int) -> int:
@@ -137,7 +147,7 @@ def content_pieces(string: Node) -> Iterator[bytes]:
 
 def content_of(string: Node) -> Incremental[bytes]:
     """Return the UTF-8 of a string."""
-    if string.size <= _SHORT_BYTES:
+    if string.size <= SHORT_BYTES:
         return unescaped(string.source[string.begin + 1 : string.end - 1])
     pieces: list[bytes] = []
     for piece in content_pieces(string):
@@ -157,21 +167,16 @@ def text_of(node: Node) -> Incremental[bytes]:
 
 def _short_child(parent: Node, head: int, begin: int) -> Node | None:
     """Return the child whose value is at `begin`, if it is short and not deep."""
-    match = _SHORT_VALUE.match(parent.source, begin, begin + _SHORT_BYTES)
-    if match is None:
-        return None
-    return Node(parent.source, head, begin, match.end(), parent.depth + 1)
+    end = short_end(parent.source, begin)
+    return parent.child(head, begin, end) if end else None
 
 
 def _child(parent: Node, head: int, begin: int) -> Incremental[Node]:
-    source = parent.source
-    child = _short_child(parent, head, begin)
-    if child is not None:
-        return child
-    is_string = source[begin] == QUOTE
-    cursor = Cursor(source, begin if is_string else begin + 1)
-    yield from cursor.seek(parent.end, 1 if is_string else UNCOUNTED, 2 * _SHORT_BYTES)
-    return Node(source, head, begin, cursor.at if is_string else cursor.at + 1, parent.depth + 1)
+    """Return the child whose value is at `begin`, and which is no `_short_child`."""
+    is_string = parent.source[begin] == QUOTE
+    cursor = Cursor(parent.source, begin if is_string else begin + 1, parent.outline)
+    yield from cursor.seek(parent.end, 1 if is_string else UNCOUNTED, 2 * SHORT_BYTES)
+    return parent.child(head, begin, cursor.at if is_string else cursor.at + 1)
 
 
 def long_child(parent: Node, head: int, found: list[Node]) -> Incremental[None]:
@@ -183,7 +188,7 @@ def long_child(parent: Node, head: int, found: list[Node]) -> Incremental[None]:
             begin = characters_end(parent.source, begin)
             yield STEPS_PER_SLICE
         begin += 2
-    child = yield from _child(parent, head, begin)
+    child = _short_child(parent, head, begin) or (yield from _child(parent, head, begin))
     found.append(child)
 
 
@@ -197,8 +202,8 @@ def child_pages(parent: Node) -> Iterator[list[Node]]:
         child: Node | None = None
         if not is_object:
             child = _short_child(parent, at, at)
-        elif name := _SHORT_NAME.match(source, at, at + _SHORT_BYTES):
-            child = _short_child(parent, at, name.end() + 1)
+        elif colon := short_name_end(source, at):
+            child = _short_child(parent, at, colon + 1)
         if child is None:
             for _ in long_child(parent, at, page):
                 yield []
@@ -217,7 +222,7 @@ def page_cost(page: list[Node]) -> int:
 
 def length_of(container: Node) -> Incremental[int]:
     """Return the number of children."""
-    cursor = Cursor(container.source, container.begin + 1)
+    cursor = Cursor(container.source, container.begin + 1, container.outline)
     yield from cursor.seek(container.end - 1, ALL)
     return cursor.commas + 1 if container.has_children else 0
 
@@ -226,8 +231,8 @@ def offset_of(array: Node, index: int) -> Incremental[int]:
     """Return where the element with an index from 0 begins; the array's end if there is none."""
     if not index:
         return array.begin + 1 if array.has_children else array.end
-    cursor = Cursor(array.source, array.begin + 1)
-    yield from cursor.seek(array.end, index, _SHORT_BYTES)
+    cursor = Cursor(array.source, array.begin + 1, array.outline)
+    yield from cursor.seek(array.end, index, SHORT_BYTES)
     return cursor.at + 1
 
 
@@ -241,7 +246,7 @@ def element_of(array: Node, index: int) -> Incremental[Node | None]:
     at = yield from offset_of(array, index)
     if at == array.end:
         return None
-    return (yield from _child(array, at, at))
+    return _short_child(array, at, at) or (yield from _child(array, at, at))
 
 
 def member_of(parent: Node, label: bytes, budget: Budget) -> Incremental[Node | None]:
@@ -250,18 +255,22 @@ def member_of(parent: Node, label: bytes, budget: Budget) -> Incremental[Node | 
     It searches for the text, and then checks that this is not within another member.
     """
     source, at = parent.source, parent.begin + 1
-    cursor = Cursor(source, at)
+    cursor = Cursor(source, at, parent.outline)
     while at < parent.end:
         stop = min(at + _SEARCHED_BYTES + len(label), parent.end)
         head = source.find(label, at, stop)
-        yield 4 + ((stop if head < 0 else head) - at) // BYTES_PER_STEP
+        if cost := ((stop if head < 0 else head) - at) // BYTES_PER_STEP:
+            yield cost
         if head < 0:
             at += _SEARCHED_BYTES
             continue
-        yield from cursor.seek(head, UNCOUNTED)
+        if cursor.at < head:
+            yield from cursor.seek(head, UNCOUNTED)
         if cursor.is_between_children and source[head - 1] in (COMMA, OPEN_OBJECT):
-            return (yield from _child(parent, head, head + len(label)))
+            begin = head + len(label)
+            return _short_child(parent, head, begin) or (yield from _child(parent, head, begin))
         budget.spend(_FALSE_HIT_STEPS)
-        yield from cursor.seek(parent.end, 1, _SHORT_BYTES)
+        yield _CHILD_COST
+        yield from cursor.seek(parent.end, 1, SHORT_BYTES)
         at = cursor.at + 1
     return None

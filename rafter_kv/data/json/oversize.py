@@ -37,16 +37,16 @@ _BUT_SEPARATORS: Final = bytes([code for code in range(256) if code not in b",[{
 
 
 def checking_size(
-    old: bytes, query: Query, values: Sequence[bytes], kind: str, bytes_max: int
+    old: Node, query: Query, values: Sequence[bytes], kind: str, bytes_max: int
 ) -> Incremental[None]:
     """Raise CommandError if a write has too many matches, or its result is too large.
 
     It adds `values` to each match that is of the `kind` ARRAY or STRING. With OBJECT it merges a
     patch into each match, and with "" it replaces each.
     """
-    if len(old) < _WINDOW_BYTES:
+    if old.size < _WINDOW_BYTES:
         return
-    tally = _Tally(old, query, kind, max(bytes_max - len(old), 0))
+    tally = _Tally(old, query, kind, max(bytes_max - old.size, 0))
     with suppress(CommandError, DecodeError, RecursionError):  # then the write itself decides
         yield from tally.counting((yield from _written_bytes(values, kind, bytes_max)))
     budget.check_matches(tally.matches)
@@ -96,7 +96,7 @@ def _run_end(parent: Node, at: int) -> Incremental[int]:
 class _Tally:
     """Lower bounds of the matches and of the growth of one write, which hold at any time."""
 
-    def __init__(self, old: bytes, query: Query, kind: str, room_bytes: int) -> None:
+    def __init__(self, old: Node, query: Query, kind: str, room_bytes: int) -> None:
         self.matches = 0
         self._evaluation = Evaluation(old)
         self._bulk = Bulk(self._evaluation)
@@ -105,7 +105,7 @@ class _Tally:
         self._opener = _OPENERS.get(kind)
         """The first byte of the matches that are extended; None if all are replaced."""
         self._room_bytes = room_bytes
-        self._unseen_bytes = len(old)
+        self._unseen_bytes = old.size
         """Replacing what is not counted yet can free at most this."""
         self._written_bytes = 0
 

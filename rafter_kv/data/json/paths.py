@@ -10,11 +10,10 @@ old log entries rely on, and a path beyond the budget fails after about one pass
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.json.budget import BYTES_PER_STEP, Budget, check_matches
 from rafter_kv.data.json.equality import are_equal
 from rafter_kv.data.json.nodes import (
-    STRING,
     Node,
     child_pages,
     content_of,
@@ -42,7 +41,7 @@ from rafter_kv.data.json.path_syntax import (
 from rafter_kv.data.json.regex_search import Search
 from rafter_kv.data.json.regex_syntax import compile_regex
 
-_STEP_COST: Final = 8
+_STEP_COST: Final = 2
 _SEARCHES_MAX: Final = 8
 _KEPT_MAX: Final = 1 << 19
 """The nodes, and also the walks, that one evaluation keeps for another visit."""
@@ -55,7 +54,7 @@ _Walk: TypeAlias = tuple[list[Node], int, int, int]
 
 def select(path: Path, text: bytes) -> Incremental[list[Node]]:
     """Return the matches in a canonical text. Raises CommandError past the limits of `budget`."""
-    return Evaluation(text).matches(path.query)
+    return Evaluation(root_of(text)).matches(path.query)
 
 
 class Evaluation:
@@ -65,12 +64,14 @@ class Evaluation:
     """
 
     __slots__ = (
-        "_absolute", "_keeps_pages", "_kept_nodes", "_kept_walks", "_narrows", "_pages", "_root",
-        "_searches", "_unrepeatable", "_walks", "budget",
+        "_absolute", "_cost", "_keeps_pages", "_kept_nodes", "_kept_walks", "_narrows", "_pages",
+        "_root", "_searches", "_unrepeatable", "_walks", "budget",
     )  # fmt: skip
 
-    def __init__(self, text: bytes, narrows: bool = False) -> None:
-        self._root = root_of(text)
+    def __init__(self, root: Node, narrows: bool = False) -> None:
+        self._root = root
+        self._cost = 0
+        """The work since the last yield. Yielding takes longer than one step of a path."""
         self._narrows = narrows
         self._absolute: dict[Query, list[Node]] = {}
         self._searches: dict[bytes, Search] = {}
@@ -81,20 +82,24 @@ class Evaluation:
         self._pages: dict[int, list[list[Node]]] = {}
         self._unrepeatable = 0
         """Counts the work that takes other steps a second time."""
-        self.budget = Budget(len(text))
+        self.budget = Budget(root.size)
 
-    def matches(self, query: Query, current: Node | None = None) -> Incremental[list[Node]]:
+    def matches(self, query: Query) -> Incremental[list[Node]]:
         """Return what a query selects."""
+        nodes = yield from self._matches(query, None)
+        yield self._take_cost()
+        return nodes
+
+    def _matches(self, query: Query, current: Node | None) -> Incremental[list[Node]]:
         nodes = [current if current is not None and query.is_relative else self._root]
         may_repeat = False
         for segment in query.segments:
             if self._narrows and segment.may_repeat:
                 self.budget.narrow()
             found: list[Node] = []
-            walks: dict[int, _Walk] | None = None
             is_repeated = may_repeat or (segment.is_deep and current is not None)
-            if is_repeated and nodes[0].source is self._root.source:
-                walks = self._walks.setdefault(segment, {})
+            is_kept = is_repeated and nodes[0].source is self._root.source
+            walks = self._walks.setdefault(segment, {}) if is_kept else None
             if segment.is_deep and not self._keeps_pages:
                 self._keeps_pages = is_repeated or sum([s.is_deep for s in query.segments]) > 1
             # For each unfinished walk: the nodes that wait below it, its value, and three counts.
@@ -117,16 +122,22 @@ class Evaluation:
                         check_matches(len(found))
                 if segment.is_deep:
                     yield from self._descend(node, nodes)
-                yield _STEP_COST * len(segment.selectors)
+                self._cost += _STEP_COST * len(segment.selectors)
+                if self._cost >= STEPS_PER_SLICE:
+                    yield self._take_cost()
             if walks is not None:
                 self._end_walks(begun, 0, found, walks)
                 self._kept_walks += len(found) // _COPIED_PER_NODE
                 found = found.copy()  # the walks refer to it
-            if not found:
-                return found
             nodes = found
+            if not found:
+                break
             may_repeat = may_repeat or segment.may_repeat
         return nodes
+
+    def _take_cost(self) -> int:
+        cost, self._cost = self._cost, 0
+        return cost
 
     def _end_walks(
         self,
@@ -226,7 +237,9 @@ class Evaluation:
     def holds(self, condition: Condition, node: Node) -> Incremental[bool]:
         """Return whether a value meets the condition of a filter."""
         self.budget.spend(1)
-        yield _STEP_COST
+        self._cost += _STEP_COST
+        if self._cost >= STEPS_PER_SLICE:
+            yield self._take_cost()
         if isinstance(condition, Comparison):
             left = yield from self.operand(condition.left, node)
             right = yield from self.operand(condition.right, node)
@@ -255,7 +268,7 @@ class Evaluation:
         """Return the first matches of a query in a filter. One from the root is evaluated once."""
         found = self._absolute.get(query)
         if found is None:
-            found = yield from self.matches(query, node)
+            found = yield from self._matches(query, node)
             del found[2:]
             if not query.is_relative:
                 self._absolute[query] = found
@@ -263,7 +276,7 @@ class Evaluation:
         return found
 
     def _compare(self, left: Node, operator: bytes, right: Node) -> Incremental[bool]:
-        are_strings = left.kind == STRING and right.kind == STRING
+        are_strings = left.is_string and right.is_string
         if operator == b"=~":
             return are_strings and (yield from self._search(left, right))
         if operator in (b"==", b"!="):

@@ -67,4 +67,5 @@ def selecting(text: bytes, rest: Query | None) -> Incremental[list[Node]]:
     """Return the matches of a path, given its result of `splitting`. Raises CommandError."""
     if not text:
         return []
-    return [root_of(text)] if rest is None else (yield from Evaluation(text).matches(rest))
+    root = root_of(text)
+    return [root] if rest is None else (yield from Evaluation(root).matches(rest))

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_core.slices import finish
 from rafter_kv.data.json import oversize
-from rafter_kv.data.json.nodes import ARRAY, OBJECT, STRING
+from rafter_kv.data.json.nodes import ARRAY, OBJECT, STRING, root_of
 from rafter_kv.data.json.parser import TOO_LARGE
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.state.databases import Databases
@@ -46,10 +46,10 @@ def test_it_refuses_exactly_what_does_not_fit(monkeypatch, path: str, is_object:
         documents = Documents(text)
         documents.run(f"JSON.{name} k", path, value)
         size_bytes = len(documents.text.encode())
-        finish(oversize.checking_size(text, query, [value], kind, size_bytes))
+        finish(oversize.checking_size(root_of(text), query, [value], kind, size_bytes))
         if size_bytes > len(text):
             with pytest.raises(CommandError):
-                finish(oversize.checking_size(text, query, [value], kind, size_bytes - 1))
+                finish(oversize.checking_size(root_of(text), query, [value], kind, size_bytes - 1))
 
 
 def limited(text: bytes, bytes_max: int, level: int = 6) -> Documents:

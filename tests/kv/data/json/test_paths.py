@@ -9,6 +9,7 @@ import pytest
 
 from rafter_core.slices import finish
 from rafter_kv.data.json import budget, paths
+from rafter_kv.data.json.nodes import root_of
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import Evaluation
 from rafter_kv.results import CommandError
@@ -56,7 +57,7 @@ def test_an_error_says_where_and_what(path: str) -> None:
 
 @pytest.mark.parametrize("path", STEPS)
 def test_the_steps_of_paths_and_their_limit_are_pinned(path: str) -> None:
-    evaluation = Evaluation(DOCUMENT)
+    evaluation = Evaluation(root_of(DOCUMENT))
     finish(evaluation.matches(parse_path(path.encode()).query))
     evaluation.budget.spend(131_072 + 4 * len(DOCUMENT) - STEPS[path])
     with pytest.raises(CommandError, match="more than 131360 steps"):
@@ -74,7 +75,7 @@ def test_repeated_descents_are_refused_after_the_work_of_a_few(path: str) -> Non
     def cost(path: str) -> int:
         total = 0
         with pytest.raises(CommandError) if path != "$..x" else nullcontext():
-            for each in Evaluation(text).matches(parse_path(path.encode()).query):
+            for each in Evaluation(root_of(text)).matches(parse_path(path.encode()).query):
                 total += each
         return total
 
@@ -139,7 +140,7 @@ def test_recalling_values_changes_no_match_step_or_error(
 ) -> None:
     def outcome(kept_max: int) -> object:
         monkeypatch.setattr(paths, "_KEPT_MAX", kept_max)
-        evaluation = Evaluation(text)
+        evaluation = Evaluation(root_of(text))
         evaluation.budget.spend(131_072 + 4 * len(text) - steps)
         try:
             nodes = finish(evaluation.matches(parse_path(path.encode()).query))
