@@ -45,8 +45,9 @@ def answers(address):
 
 @needs_redis_cli
 @pytest.mark.slow
-def test_the_value_of_the_readme_survives_a_killed_node(tmp_path):
+def test_the_count_of_the_readme_survives_a_killed_node(tmp_path):
     (session,) = code("README.md", "console")
+    command, _, expected = session.replace("-i 2", "-i 0.5").partition("\n")
     base = reserve_ranges(0, 2000, 10_000)  # for clients, HTTP and peers
     keyboard, terminal = os.openpty()
     log = tmp_path / "log"
@@ -59,16 +60,12 @@ def test_the_value_of_the_readme_survives_a_killed_node(tmp_path):
         os.close(terminal)
         for port in client_ports(base):
             wait_for(lambda port=port: answers(f"127.0.0.1:{port}"), "all serve", 60)
-        steps = re.findall(r"^\$ (.*)\n([^$]*)", session, re.MULTILINE)
-        for command, expected in steps:
-            if typed := re.search("`(kill 2)`", command):
-                keys.write(f"{typed[1]}\n")
-                wait_for(lambda: "[2] ended with status -9" in log.read_text(), "it is killed")
-            else:
-                port = re.search(r"-p (\d+)", command)[1]
-                command = command.replace(port, f"{base + int(port) - 7379} --no-raw")
-                assert run_shell(command, tmp_path) == expected
-    assert [expected for _, expected in steps] == ["OK\n", "", '"paid"\n']
+        command = command.replace("7679", f"{client_ports(base)[-1]} --no-raw")
+        with subprocess.Popen(command.split()[1:], stdout=subprocess.PIPE, text=True) as client:
+            first = client.stdout.readline()
+            keys.write("kill 2\n")
+            assert first + client.stdout.read() == expected
+        wait_for(lambda: "[2] ended with status -9" in log.read_text(), "it was killed")
 
 
 @needs_redis_cli
