@@ -62,5 +62,6 @@ JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplie
 STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its founders support that
 LOGGED_READS_LEVEL: Final = 8  # a batch may log the reads that precede writes
 GAPS_LEVEL: Final = 8  # shards report lost Pub/Sub messages, if both nodes support it
+LIMIT_TEXTS_LEVEL: Final = 8  # errors name the limits that Redis does not have
 GUESTS_LEVEL: Final = 8  # nodes accept gateways
 LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX
