@@ -6,6 +6,7 @@ from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
 from rafter_kv.data.commands.declare import GROW, READ_FAST, data_commands
+from rafter_kv.data.commands.limit_errors import with_string_limit
 from rafter_kv.data.commands.long_replies import part_of
 from rafter_kv.data.growth_rules import Lengthens
 from rafter_kv.data.state.keyspace import KeySpace, Text
@@ -128,7 +129,7 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return [_read(value, step) for step in steps]
     end = max([step.offset + step.width for step in writes])
     if end > 8 * write_limit(keyspace):
-        return BAD_BIT_OFFSET
+        return with_string_limit(keyspace, BAD_BIT_OFFSET, (end + 7) >> 3)
     text = keyspace.take_text(key, now_ms)
     length = (end + 7) >> 3
     grows, is_written = text is None or len(text) < length, False

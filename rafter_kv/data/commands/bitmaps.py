@@ -10,12 +10,18 @@ from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
+from rafter_kv.data.commands.limit_errors import with_string_limit
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import part_of
 from rafter_kv.data.growth_rules import Lengthens, Part, Stores
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace, Text
-from rafter_kv.data.state.string_limit import BAD_BIT_OFFSET, existing_limit, write_limit
+from rafter_kv.data.state.string_limit import (
+    BAD_BIT_OFFSET,
+    STRING_BYTES_MAX,
+    existing_limit,
+    write_limit,
+)
 from rafter_kv.data.values.kernels import KERNELS
 from rafter_kv.data.values.long_string import BLOCK_BYTES
 from rafter_kv.results import (
@@ -68,7 +74,9 @@ def _length_with_bit(arguments: Arguments) -> int:
 def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETBIT key offset value. Copies no more than a block of a long string."""
     key = arguments[1]
-    offset = parse_bit_offset(arguments[2], write_limit(keyspace))
+    offset = parse_bit_offset(arguments[2], STRING_BYTES_MAX)
+    if offset >= 8 * write_limit(keyspace):
+        return with_string_limit(keyspace, BAD_BIT_OFFSET, offset // 8 + 1)
     if arguments[3] not in (b"0", b"1"):
         return "-ERR bit is not an integer or out of range"
     value = keyspace.take_text(key, now_ms)

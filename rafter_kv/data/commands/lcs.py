@@ -11,6 +11,7 @@ from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, TWO, data_commands
+from rafter_kv.data.commands.limit_errors import with_limit
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.results import (
@@ -26,6 +27,11 @@ from rafter_kv.results import (
 _CELLS_MAX: Final = 1 << 27
 """Cells of the table, of four bytes, in the 512 MiB that Redis allows for it."""
 _LENGTH_MAX: Final = 1 << 18
+_TOO_LONG: Final = "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
+_LIMITS: Final = (
+    f"whatever the setting, a string has at most {_LENGTH_MAX} bytes, and the product of the "
+    f"lengths is below {_CELLS_MAX}"
+)
 
 command: Final = data_commands(group="string")
 
@@ -82,7 +88,7 @@ def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Re
     options = _parse(arguments[3:])
     cells = (len(first) + 1) * (len(second) + 1)
     if cells > _CELLS_MAX or max(len(first), len(second)) > _LENGTH_MAX:
-        return "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
+        return with_limit(keyspace, _TOO_LONG, _LIMITS)
     rows, length = yield from _table(first, second, keeps_all=not options.wants_length)
     if options.wants_length:
         return length

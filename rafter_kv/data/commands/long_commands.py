@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, keeping_result
 from rafter_kv.data.command_spec import Operation
+from rafter_kv.data.commands.limit_errors import with_limit
 from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.seeded_random import SeededRandom
@@ -21,6 +22,7 @@ from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import Table
 from rafter_kv.results import (
     OK,
+    OUT_OF_RANGE,
     PAIRS,
     Arguments,
     CommandError,
@@ -136,6 +138,11 @@ def reply_of_pages(
     for page in pages:
         reply += page
     return reply
+
+
+def too_many_repeats(keyspace: KeySpace) -> str:
+    """Return the error for a negative count beyond REPEATED_MAX."""
+    return with_limit(keyspace, OUT_OF_RANGE, f"a negative count is at least -{REPEATED_MAX}")
 
 
 def random_members(

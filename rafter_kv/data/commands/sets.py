@@ -38,6 +38,7 @@ from rafter_kv.data.commands.long_commands import (
     remove_members,
     reply_of_pages,
     run_inline,
+    too_many_repeats,
 )
 from rafter_kv.data.commands.long_replies import reply_of
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
@@ -203,7 +204,7 @@ def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     if count < -INTEGER_MAX:
         return f"{OUT_OF_RANGE}, value must between {-INTEGER_MAX} and {INTEGER_MAX}"
     if count < -REPEATED_MAX:
-        return OUT_OF_RANGE
+        return too_many_repeats(keyspace)
     members = _read(keyspace, arguments[1], now_ms)
     return [] if members is None else random_members(members, count, rng)
 

@@ -34,6 +34,7 @@ from rafter_kv.data.commands.long_commands import (
     random_members,
     remove_members,
     run_inline,
+    too_many_repeats,
 )
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
 from rafter_kv.data.commands.sorted_set_keys import range_reply, read_sorted_set, take_sorted_set
@@ -377,7 +378,7 @@ def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     if len(arguments) > 3 and not has_scores:
         return SYNTAX_ERROR
     if count < -REPEATED_MAX:
-        return OUT_OF_RANGE
+        return too_many_repeats(keyspace)
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     if members is None:
         return []

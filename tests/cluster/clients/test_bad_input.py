@@ -14,6 +14,9 @@ pytestmark = pytest.mark.quick
 
 REPLY_SECONDS = 10.0
 GROWTH_BYTES_MAX = 48 << 20
+TOO_MANY_ARGUMENTS = (
+    b"-ERR Protocol error: invalid multibulk length: a request has at most 1048576 arguments\r\n"
+)
 
 
 def _talk(port: int, data: bytes) -> bytes:
@@ -39,8 +42,8 @@ def _memory_bytes(node: Node) -> int:
 @pytest.mark.parametrize(
     ("request_bytes", "error"),
     [
-        (b"*20000001\r\n", b"-ERR Protocol error: invalid multibulk length\r\n"),
-        (b"*2000000000\r\n$1\r\na\r\n", b"-ERR Protocol error: invalid multibulk length\r\n"),
+        (b"*20000001\r\n", TOO_MANY_ARGUMENTS),
+        (b"*2000000000\r\n$1\r\na\r\n", TOO_MANY_ARGUMENTS),
         (b"*2\r\n$3\r\nGET\r\n$9999999999\r\n", b"-ERR Protocol error: invalid bulk length\r\n"),
         (b"*2\r\n$3\r\nGET\r\n:5\r\n", b"-ERR Protocol error: expected '$', got ':'\r\n"),
         (b"*1\r\n*1\r\n$4\r\nPING\r\n", b"-ERR Protocol error: expected '$', got '*'\r\n"),

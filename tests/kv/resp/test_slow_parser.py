@@ -38,8 +38,8 @@ def test_requests_are_found_however_the_stream_is_cut(step: int) -> None:
 @pytest.mark.parametrize(
     ("data", "text"),
     [
-        (b"*1048577\r\n", "invalid multibulk length"),
-        (b"*20000001\r\n", "invalid multibulk length"),
+        (b"*1048577\r\n", "invalid multibulk length: a request has at most 1048576 arguments"),
+        (b"*2147483648\r\n", "invalid multibulk length"),
         (b"*99999999999999999999999\r\n", "invalid multibulk length"),
         (b"*abc\r\n", "invalid multibulk length"),
         (b"*+1\r\n", "invalid multibulk length"),

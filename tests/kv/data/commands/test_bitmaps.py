@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from rafter_kv.data.commands.bitmaps import bitcount, bitop, bitpos, getbit, setbit
 from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace
 from rafter_kv.data.values.long_string import LongString
-from rafter_kv.results import CommandError, LongCommand
+from rafter_kv.results import LongCommand
 from tests.differential.bitmaps import COMMAND
 from tests.kv.data.state.kit import limited_to
 from tests.kv.differential import Pair
@@ -56,8 +56,8 @@ def test_a_bit_beyond_the_maximum_string_length_is_refused() -> None:
     assert isinstance(search, LongCommand)
     assert isinstance(count, LongCommand)
     assert (search.whole(), count.whole()) == (int(last), 1)
-    with pytest.raises(CommandError, match="bit offset is not an integer or out of range"):
-        setbit(keyspace, [b"SETBIT", b"k", b"%d" % (8 * LEVEL_3_VALUE_BYTES_MAX), b"1"], 0)
+    refusal = setbit(keyspace, [b"SETBIT", b"k", b"%d" % (8 * LEVEL_3_VALUE_BYTES_MAX), b"1"], 0)
+    assert str(refusal).startswith("-ERR bit offset is not an integer or out of range")
     assert bitop(keyspace, [b"BITOP", b"NOT", b"k", b"none"], 0) == 0
     assert keyspace.key_count == 0
 

@@ -144,7 +144,7 @@ def test_quit_is_answered_after_earlier_replies_and_ends_the_connection(
 @pytest.mark.parametrize(
     ("data", "text"),
     [
-        (b"*20000001\r\n", b"invalid multibulk length"),
+        (b"*20000001\r\n", b"invalid multibulk length: a request has at most 1048576 arguments"),
         (b"*1\r\n$9999999999\r\n", b"invalid bulk length"),
         (b"*1\r\n*1\r\n$4\r\nPING\r\n", b"expected '$', got '*'"),
         (b"*1\r\n:5\r\n", b"expected '$', got ':'"),
