@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from itertools import islice
+from math import isnan
 from typing import Any, Final
 
 from rafter_core.features import SORT_LIMIT_LEVEL
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
 from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, pages_of
-from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double
+from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double, short_decimal
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import option_count, parse_integer, require_integer
 from rafter_kv.data.commands.declare import GROW, MOVABLE, READ, data_commands
@@ -374,7 +374,7 @@ def _sorted(
             longest = max(longest, _longest(weights))
         items: list[Any] = elements
         if not options.is_alpha:
-            scores = yield from _scores(weights, longest)
+            scores = yield from _scores(weights)
             if is_at_once:
                 all_scores += scores
                 all_elements += elements
@@ -427,23 +427,22 @@ def _longest(texts: list[Any]) -> int:
     return longest
 
 
-def _scores(weights: list[Any], longest: int) -> Incremental[list[float]]:
+def _scores(weights: list[Any]) -> Incremental[list[float]]:
     """Return the number in each weight, and 0 for None. Raises CommandError."""
-    if longest <= DIGITS_MAX:
-        # Python reads plain decimals as C does. None, or a malformed one, takes the long way.
-        with suppress(TypeError, ValueError):
-            if not b"".join(weights).translate(None, b"0123456789.-"):
-                return [*map(float, weights)]
     scores: list[float] = []
     for weight in weights:
-        scores.append(0.0 if weight is None else _score(weight))
-        if weight is not None and len(weight) > DIGITS_MAX:
-            yield len(weight) // COMPARED_PER_STEP
+        text: bytes = weight or b""
+        scores.append(_score(text))
+        if len(text) > DIGITS_MAX:
+            yield len(text) // COMPARED_PER_STEP
     return scores
 
 
 def _score(text: bytes) -> float:
     """Parse a number as `strtod` does; an empty string is 0. Raises CommandError."""
+    short = short_decimal(text)
+    if not isnan(short):
+        return short
     text = text.partition(b"\0")[0]
     score = parse_double(text.lstrip(_SPACES)) if text else 0.0
     if score is None:

@@ -1,6 +1,7 @@
 import math
 import random
 import struct
+from decimal import Decimal
 
 import pytest
 
@@ -39,3 +40,13 @@ def test_every_double_is_read_back_as_itself() -> None:
         (value,) = struct.unpack("<d", generator.randbytes(8))
         if not math.isnan(value):
             assert float(double_text(value)) == value
+
+
+def test_numbers_with_few_decimals_have_the_digits_of_repr() -> None:
+    generator = random.Random(5)
+    for _ in range(20_000):
+        digits = generator.randrange(10 ** generator.randint(1, 17))
+        value = float(f"{generator.choice('+-')}{digits}e-{generator.randint(1, 6)}")
+        shortest = Decimal(repr(value))
+        if value != int(value) and shortest == round(shortest, 6):
+            assert double_text(value).decode() == f"{shortest:f}"

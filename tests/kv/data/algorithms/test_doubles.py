@@ -1,4 +1,5 @@
 import math
+from random import Random
 
 import pytest
 
@@ -47,3 +48,14 @@ def test_invalid_numbers_give_none(text: bytes) -> None:
 def test_bounds_are_parsed_more_leniently_than_values(text: bytes, bound: float) -> None:
     assert parse_double(text) is None
     assert parse_bound(text) == bound
+
+
+def test_short_texts_are_read_as_python_reads_them() -> None:
+    random = Random(1)
+    for _ in range(20_000):
+        text = bytes(random.choices(b"00012345678999999.-", k=random.randint(1, 20)))
+        try:
+            expected = float(text)
+        except ValueError:
+            expected = None
+        assert repr(parse_double(text)) == repr(expected)
