@@ -114,7 +114,10 @@ def _changed(
 
 def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:
     """Remove members: the `Change` of HDEL, SREM and ZREM."""
-    return sum([value.remove(arguments[at]) for at in range(begin, end)])
+    removed = 0
+    for at in range(begin, end):
+        removed += value.remove(word_at(arguments, at))
+    return removed
 
 
 def count_pages(pages: Iterator[list[Any]], limit: int) -> Incremental[Result]:

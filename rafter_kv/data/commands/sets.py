@@ -60,6 +60,7 @@ from rafter_kv.results import (
     CommandError,
     PagedArray,
     Result,
+    word_at,
 )
 
 _PER_MEMBER: Final = "O(N) where N is the number of members given."
@@ -100,7 +101,10 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _add(members: SetValue, arguments: Arguments, begin: int, end: int) -> int:
-    return sum([members.add(arguments[at]) for at in range(begin, end)])
+    added = 0
+    for at in range(begin, end):
+        added += members.add(word_at(arguments, at))
+    return added
 
 
 @command(b"SREM", -3, WRITE_FAST, "1.0.0",
@@ -311,8 +315,10 @@ def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @incremental
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """SINTERSTORE, SUNIONSTORE and SDIFFSTORE destination key [key ...]."""
-    result = SetValue()
-    for page in _combined(arguments[0], _read_all(keyspace, arguments[2:], now_ms)):
+    result, sets = SetValue(), _read_all(keyspace, arguments[2:], now_ms)
+    if arguments[0] == b"SUNIONSTORE":
+        result.table.reserve(max(map(len, sets)))
+    for page in _combined(arguments[0], sets):
         for member in page:
             result.add(member)
         yield STEPS_PER_SLICE + len(page)

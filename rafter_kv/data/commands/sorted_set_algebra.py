@@ -143,12 +143,17 @@ def _smallest_first(sources: Sequence[_Source]) -> list[_Source]:
 
 def _union(request: _Request) -> Incremental[Table]:
     scores, aggregate = Table(), request.aggregate
-    for source in _smallest_first(request.sources):
+    sources = _smallest_first(request.sources)
+    scores.reserve(len(sources[-1].table))
+    for source in sources:
+        is_first = not len(scores)
         for items in pages_of(source.items()):
             for member, score in items:
                 weighted = source.weighted(score)
-                total: float | None = scores.get(member)
-                scores.put(member, weighted if total is None else aggregate(total, weighted))
+                if is_first:
+                    scores.add(member, weighted)
+                elif (total := scores.exchange(member, weighted)) is not None:
+                    scores.put(member, aggregate(total, weighted))
             yield 2 * len(items)
     return scores
 

@@ -5,6 +5,7 @@ from itertools import chain
 from operator import itemgetter
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
@@ -48,13 +49,14 @@ def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
     yield from remaining
 
 
-def gather(pages: Iterable[list[Entry]]) -> Incremental[Table]:
-    """Return the scores by member, given pages of entries."""
+def gather(pages: Iterable[list[Entry]], count_min: int = 0) -> Incremental[Table]:
+    """Return the scores by member, given pages of at least `count_min` distinct members."""
     scores = Table()
+    scores.reserve(count_min)
     for entries in pages:
         for score, member in entries:
-            scores.put(member, score)
-        yield STEPS_PER_SLICE + len(entries)
+            scores.add(member, score)
+        yield STEPS_PER_SLICE
     return scores
 
 
@@ -63,8 +65,36 @@ def store(
 ) -> Incremental[Result]:
     """Replace the value of a key by a sorted set and return its size. An empty set deletes it."""
     scores = yield from gathering
+    return (yield from _store_scores(keyspace, key, scores, None, now_ms, event))
+
+
+def store_range(
+    keyspace: KeySpace, key: bytes, entries: Iterator[Entry], is_reverse: bool, now_ms: int
+) -> Incremental[Result]:
+    """Like `store`, for ZRANGESTORE, whose entries need no sorting."""
+    pages: list[list[Entry]] = []
+    for page in pages_of(entries):
+        pages.append(page)
+        yield len(page) // 2
+    scores = yield from gather(pages, sum(map(len, pages)))
+    if is_reverse:
+        pages.reverse()
+        for page in pages:
+            page.reverse()
+            yield 1
+    return (yield from _store_scores(keyspace, key, scores, pages, now_ms, b"zrangestore"))
+
+
+def _store_scores(
+    keyspace: KeySpace,
+    key: bytes,
+    scores: Table,
+    ordered: list[list[Entry]] | None,
+    now_ms: int,
+    event: bytes,
+) -> Incremental[Result]:
     result = SortedSet()
-    yield from result.adopt(scores)
+    yield from result.adopt(scores, ordered)
     if len(result):
         result.settle_zeros()
         keyspace.put(key, result, event)

@@ -7,7 +7,6 @@ from math import inf, nextafter
 from typing import Final, TypeAlias
 
 from rafter_core.slices import Incremental
-from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_bound
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import (
@@ -20,10 +19,9 @@ from rafter_kv.data.commands.declare import GROW, READ, READ_FAST, TWO, WRITE, d
 from rafter_kv.data.commands.long_commands import incremental, run_inline
 from rafter_kv.data.commands.sorted_set_keys import (
     as_added,
-    gather,
     range_reply,
     read_sorted_set,
-    store,
+    store_range,
     take_sorted_set,
 )
 from rafter_kv.data.growth_rules import Part, Stores
@@ -257,8 +255,8 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     # Redis counts the members beforehand only if they are asked for by rank.
     expected = end - first if options.kind == _RANK else 0
     entries = (members or SortedSet()).between(first, end, options.is_reverse)
-    gathering = gather(pages_of(as_added(entries, expected)))
-    return run_inline(store(keyspace, arguments[1], gathering, now_ms, b"zrangestore"))
+    added = as_added(entries, expected)
+    return run_inline(store_range(keyspace, arguments[1], added, options.is_reverse, now_ms))
 
 
 def _find(

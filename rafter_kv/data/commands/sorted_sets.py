@@ -3,8 +3,8 @@
 from math import isnan
 from typing import Final
 
-from rafter_core.slices import Incremental
-from rafter_kv.costs import CHANGES_PER_PAGE
+from rafter_core.slices import Incremental, as_list
+from rafter_kv.costs import CHANGES_PER_PAGE, pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.arguments import (
@@ -136,7 +136,7 @@ def add_members(
     is_increment = b"INCR" in options
     conditions = options.intersection(_CONDITIONS) if options else options
     _check_options(conditions, is_increment, len(pairs))
-    scores = [_parse_score(pairs[at]) for at in range(0, len(pairs), 2)]
+    scores = [_parse_score(word_at(pairs, at)) for at in range(0, len(pairs), 2)]
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None:
         if b"XX" in conditions:
@@ -146,7 +146,7 @@ def add_members(
         members = SortedSet()
     if is_increment:
         return _increment(keyspace, key, members, pairs[1], scores[0], conditions)
-    return run_inline(_add(keyspace, key, members, options, scores, pairs[1::2]))
+    return run_inline(_add(keyspace, key, members, options, scores, as_list(pairs[1::2])))
 
 
 def _store_packed(keyspace: KeySpace, key: bytes, pairs: Arguments, scores: list[float]) -> int:
@@ -164,20 +164,19 @@ def _add(
     members: SortedSet,
     options: set[bytes],
     scores: list[float],
-    names: Arguments,
+    names: list[bytes],
 ) -> Incremental[Result]:
     conditions = options.intersection(_CONDITIONS)
     added = updated = 0
-    for score, member in zip(scores, names, strict=True):
-        old = members.score(member)
-        if score == old or not _is_wanted(old, score, conditions):
-            continue
-        if old is None:
-            added += 1
-        else:
-            updated += 1
-        members.put(member, score)
-        if (added + updated) % CHANGES_PER_PAGE == 0:
+    for at, member in enumerate(names):
+        score = scores[at]
+        if not conditions or _is_wanted(members.score(member), score, conditions):
+            old = members.put(member, score)
+            if old is None:
+                added += 1
+            elif old != score:
+                updated += 1
+        if (at + 1) % CHANGES_PER_PAGE == 0:
             yield CHANGES_PER_PAGE * members.table.change_cost
     if added or updated:
         keyspace.changed(key, members, b"zadd")
@@ -328,15 +327,29 @@ def _pop_some(
 ) -> Incremental[Result]:
     """Remove up to `count` members; return them with their scores, as PAIRS or as lists of two."""
     popped, kept = PagedArray(mark), max(len(members) - count, 0)
+    if members.discards_faster(len(members) - kept):
+        start, stop = (kept, len(members)) if is_max else (0, len(members) - kept)
+        for entries in pages_of(members.between(start, stop, is_max)):
+            _add_entries(popped, entries)
+            yield len(entries)
+        yield from members.discard_between(start, stop)
     while len(members) > kept:
         size = min(len(members) - kept, CHANGES_PER_PAGE)
         first = len(members) - size if is_max else 0
         entries = members.remove_between(first, first + size)
-        for score, member in entries[::-1] if is_max else entries:
-            popped.extend([member, score] if mark else [[member, score]])
+        _add_entries(popped, entries[::-1] if is_max else entries)
         yield size * members.table.change_cost
     keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
     return popped.result()
+
+
+def _add_entries(popped: PagedArray, entries: list[Entry]) -> None:
+    for score, member in entries:
+        if popped.mark:
+            popped.append(member)
+            popped.append(score)
+        else:
+            popped.append([member, score])
 
 
 @command(b"ZMPOP", -4, (*WRITE, MOVABLE), "7.0.0",

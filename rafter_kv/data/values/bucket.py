@@ -1,11 +1,63 @@
-"""The interface of the buckets of a `Table`, and the two forms that only small tables have."""
+"""The buckets of a `Table`: their interface, and the two forms that only small tables have.
+
+A table (the members of a hash, a set or a sorted set) is divided into *buckets* of about a thousand
+members, so that no step has to touch more than that. This module defines how a member is assigned
+to a bucket, and in which order a scan visits the members.
+
+Terms
+-----
+- The *digest* of a member is taken from its xxh3 hash. Its `low_bits` select the bucket, and its
+  `tag_of` finds the member within a `MemberBucket`.
+- The *depth* of a bucket is the number of low bits that all its members share. A bucket that splits
+  is divided by the next bit, and both halves are one deeper.
+- The *place* of a member is its 32 low bits in reverse order. A scan goes through the places in
+  ascending order, and its cursor is the next place. The reversal turns the shared low bits into a
+  shared prefix, so each bucket is one range of places, and a split cuts that range in two. A cursor
+  therefore keeps its meaning however the table grows or shrinks, as in `dictScan` of Redis.
+- The *sector* of a member is the eight bits of its place that follow the prefix of its bucket. A
+  bucket that is being scanned remembers the sector of each member. A page of a scan then hashes and
+  sorts only the members of a few sectors, instead of the whole bucket.
+- The *form* of a bucket is the way it is stored:
+
+  ===============  ===========================================  ==================================
+  form             stores                                       is used
+  ===============  ===========================================  ==================================
+  `PackedBucket`   one msgpack array, searched in place         alone, while small and idle
+  `DictBucket`     a dict                                       alone, while in use
+  `MemberBucket`   columns                                      otherwise
+  `CrowdedBucket`  dicts and sorted lists                       if hashes were made to collide
+  ===============  ===========================================  ==================================
+
+Invariants
+----------
+- A bucket keeps its members in the order of their insertion. Replacing a value moves nothing.
+- Digests and that order are replicated state: they decide replies, cursors and what SPOP removes.
+  The form is not. It depends on reads and on time, so all forms must give the same results.
+- A bucket never changes its own form. It sets `is_outgrown`, and the table replaces it. The old
+  bucket stays as it was, for the snapshots and long replies that still read it.
+- No value is None, which stands for a missing member. The members of a set have the value True.
+
+Example:
+-------
+A table has four buckets, each of depth 2. The low bits of a member end in `…1101 0110`::
+
+    bucket  the lowest two bits, 10: number 2
+    place   0110 1011 …; bucket 2 has all places that begin with 01
+    sector  1010 11…, the eight bits after 01
+
+A scan has stopped at the cursor `0110 0000 …`, shortly before this member. Now bucket 2 splits by
+the third bit into the buckets 2 (places `010…`) and 6 (places `011…`). The scan continues in bucket
+6 and finds the member there. It does not visit bucket 2 again, whose places it has passed.
+
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sized
+from collections.abc import Sized
 from itertools import islice
 from typing import Any, Final
 
+from librt.strings import BytesWriter, read_i64_be
 from xxhash import xxh3_64_digest
 
 from rafter_kv.data.values import packed_array
@@ -16,21 +68,40 @@ IN_PLACE_BYTES_MAX: Final = PACKED_BYTES_MAX + (8 << 10)
 """The longest array of a `PackedBucket`. It leaves room for the headers of the items."""
 USES_MAX: Final = 16
 """After this many searches in one array, decoding it pays off."""
-NO_DIGEST: Final = b""
-digest_of: Final[Callable[[bytes], bytes]] = xxh3_64_digest
+NO_DIGEST: Final = -1
+"""Stands for a digest that was not computed, since a table with one bucket needs none."""
+_hash: Final = xxh3_64_digest
 _REVERSED: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
+"""Each byte with its bits in reverse order."""
 _KNOWN_SECTORS_MAX: Final = 2048
 _known_sectors: Final[dict[tuple[int, int, int], bytes]] = {}
-"""At most 1.5 MB. Python's hash of an array has 64 bits and a secret key."""
+"""The sectors of recently scanned arrays, at most 1.5 MB, by their hash, count and depth.
+
+Clients cannot make two arrays collide: Python's hash has 64 bits and a secret key."""
 
 
-def low_bits(digest: bytes) -> int:
+def digest_of(member: bytes) -> int:
+    """Return the highest 15 and the lowest 32 bits of a member's hash, which fit a native int."""
+    data: bytes = _hash(member)
+    bits = read_i64_be(data, 0)
+    return (((bits >> 49) & 0x7FFF) << PLACE_BITS) | (bits & 0xFFFFFFFF)
+
+
+def low_bits(digest: int) -> int:
     """Return the 32 bits of a digest that select a bucket."""
-    return (digest[4] << 24) | (digest[5] << 16) | (digest[6] << 8) | digest[7]
+    return digest & 0xFFFFFFFF
+
+
+def tag_of(digest: int) -> int:
+    """Return the other 15 bits of a digest as the code of a character, for `str.find` to search.
+
+    All codes are above 255, so a string of tags always has two bytes for each.
+    """
+    return 0x100 + (digest >> PLACE_BITS)
 
 
 def reversed_bits(bits: int) -> int:
-    """Turn `low_bits` into a *place* or back. A bucket is a range of places, however many."""
+    """Turn `low_bits` into a place, or a place into `low_bits`."""
     high = (_REVERSED[bits & 255] << 24) | (_REVERSED[(bits >> 8) & 255] << 16)
     return high | (_REVERSED[(bits >> 16) & 255] << 8) | _REVERSED[bits >> 24]
 
@@ -40,16 +111,16 @@ def place_of(member: bytes) -> int:
     return reversed_bits(low_bits(digest_of(member)))
 
 
-def sector_of(digest: bytes, depth: int) -> int:
+def sector_of(digest: int, depth: int) -> int:
     """Return the eight bits of a place that follow the `depth` bits of its bucket."""
     return _REVERSED[(low_bits(digest) >> depth) & 255]
 
 
 def _sectors_of(members: list[bytes], depth: int) -> bytes:
-    digests = [*map(digest_of, members)]
-    if not depth:
-        return b"".join(digests)[7::8].translate(_REVERSED)
-    return bytes([sector_of(each, depth) for each in digests])
+    sectors = BytesWriter()
+    for member in members:
+        sectors.append(sector_of(digest_of(member), depth))
+    return sectors.getvalue()
 
 
 class Bucket:
@@ -71,19 +142,19 @@ class Bucket:
     def __len__(self) -> int:
         return self.count
 
-    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401 - what was put
+    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401 - what was put
         """Return the value of a member, or None."""
         raise NotImplementedError
 
-    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401
+    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401
         """Set the value of a member; return the previous one, or None."""
         raise NotImplementedError
 
-    def append(self, member: bytes, digest: bytes, value: Any) -> None:  # noqa: ANN401
-        """Add a new member."""
+    def append(self, member: bytes, digest: int, value: Any) -> None:  # noqa: ANN401
+        """Add a member that is not in the bucket."""
         self.exchange(member, digest, value)
 
-    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401 - what was put
+    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401 - what was put
         """Remove a member; return its value, or None."""
         raise NotImplementedError
 
@@ -108,13 +179,15 @@ class Bucket:
         return []
 
     def listed(self) -> list[bytes] | None:
-        """Return `keys`, unless a few calls of `member_at` are cheaper."""
+        """Return `keys`, or None if calling `member_at` for a few members is cheaper."""
         return self.keys()
 
     def placed(self, first: int, depth: int, count: int) -> list[tuple[int, bytes]]:
         """Return sorted (place, member) from the place `first` on, in a bucket of `depth` bits.
 
-        The list ends with the bucket, or beyond the place of its entry number `count`.
+        The list has more than `count` entries unless it reaches the end of the bucket, and it
+        never ends among members with the same place. So the caller can cut a page from it, and take
+        the next entry's place as the cursor.
         """
         members = self._listed_for(count)
         if not self._sectors or self._depth != depth:
@@ -156,17 +229,17 @@ class DictBucket(Bucket):
         super().__init__(len(entries))
         self.entries = entries
 
-    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         return self.entries.get(member)
 
-    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
         old = self.entries.get(member)
         self.entries[member] = value
         if old is None:
             self._resized(1)
         return old
 
-    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         old = self.entries.pop(member, None)
         if old is not None:
             self._resized(-1)
@@ -198,7 +271,8 @@ def _length_of(value: object) -> int:
 class PackedBucket(Bucket):
     """The smallest form: the array `[head, member, value, …]` of `Table.image_parts`, in place.
 
-    The head takes one byte. Without `has_values` the array omits them, and all are True.
+    The head is the number of buckets, and takes one byte. Without `has_values` the array omits the
+    values, which are all True. A change replaces `data`, so a copy of the bucket can share it.
     """
 
     __slots__ = ("data", "has_values", "uses")
@@ -216,19 +290,19 @@ class PackedBucket(Bucket):
         return packed_array.first_offset(self.data) + 1
 
     def use(self, count: int) -> None:
-        """Count work that is worth some searches."""
+        """Count work that costs as much as `count` searches, towards decoding the array."""
         self.uses += count
         self.is_outgrown = self.uses > USES_MAX
 
     def has_room(self, member: bytes, value: Any) -> bool:  # noqa: ANN401
-        """Return whether `exchange` may be called."""
+        """Return whether the array is short enough for `exchange` to add this member."""
         return len(self.data) + len(member) + _length_of(value) < IN_PLACE_BYTES_MAX
 
     def _find(self, name: bytes) -> int:
         self.use(1)
         return packed_array.find(self.data, self.begin, name, self.has_values)
 
-    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         if len(member) > len(self.data):
             return None
         name = item_for(self.data, member)
@@ -237,7 +311,7 @@ class PackedBucket(Bucket):
             return None
         return packed_array.value_at(self.data, at + len(name)) if self.has_values else True
 
-    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
         data = self.data
         name, item = item_for(data, member), item_for(data, value) if self.has_values else b""
         at = self._find(name)
@@ -253,7 +327,7 @@ class PackedBucket(Bucket):
         self.data = spliced(data, at, end, item, 0, _length_of(value) - _length_of(old))
         return old
 
-    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         if len(member) > len(self.data):
             return None
         data, name = self.data, item_for(self.data, member)
@@ -298,7 +372,7 @@ class PackedBucket(Bucket):
         return PackedBucket(self.data, self.has_values)
 
     def rest(self, extra_uses: int) -> None:
-        """Forget its uses, and allow some more than USES_MAX."""
+        """Begin to count uses anew, and allow `extra_uses` more than USES_MAX."""
         self.uses, self.is_outgrown = -extra_uses, False
 
     def decoded(self) -> DictBucket:

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 import msgspec
+from librt.strings import BytesWriter, read_i32_le, write_f64_le, write_i32_le
+from mypy_extensions import i32, i64
 
 from rafter_kv.data.values.collection import PART_BYTES
 from rafter_kv.data.values.relocation import Move, Relocation, relocating_strings
@@ -22,7 +24,7 @@ REPEATED_BYTES_MAX: Final = 64
 LONG_PART: Final = "long"
 """Begins a part with long strings, which belong to the next column that is loaded."""
 _SLACK_BYTES: Final = 512
-_array: Final[Any] = array
+_NO_OFFSET: Final = bytes(4)
 _LONG_GARBAGE_BYTES: Final = 8
 
 
@@ -47,11 +49,21 @@ def load_array(code: str, data: bytes) -> array[Any]:
     return numbers
 
 
+def array_of_doubles(numbers: list[float]) -> array[float]:
+    """Return `array("d", numbers)`, which would parse a format string for each number."""
+    writer = BytesWriter()
+    for number in numbers:
+        write_f64_le(writer, number)
+    return load_array("d", writer.getvalue())[:]  # the slice has no spare capacity
+
+
 class Strings:
     """A list of bytes.
 
-    `_data` holds each short string after its length, in any order and with gaps. A negative offset
-    is the complement of an index in `_long`. A copy shares `_data` until it writes to it.
+    `_data` holds each short string after its length, in any order and with gaps. `_offsets` has a
+    signed 32-bit number for each string: compiled code reads a bytearray natively, unlike an array.
+    A negative offset is the complement of an index in `_long`. A copy shares `_data` until it
+    writes to it.
     """
 
     __slots__ = ("_data", "_garbage_bytes", "_is_shared", "_long", "_offsets", "short_bytes_max")
@@ -62,65 +74,96 @@ class Strings:
         self._long: list[bytes] = []
         self._garbage_bytes = 0
         self._is_shared = False
-        self._offsets: Any = _array("i")
+        self._offsets = bytearray()
         if strings:
             self.extend(strings)
 
     def __len__(self) -> int:
-        return len(self._offsets)
+        return len(self._offsets) >> 2
+
+    def _offset(self, index: i64) -> i64:
+        offsets, at = self._offsets, 4 * index
+        low = i64(offsets[at]) | (i64(offsets[at + 1]) << 8) | (i64(offsets[at + 2]) << 16)
+        return low | (((i64(offsets[at + 3]) ^ 0x80) - 0x80) << 24)
+
+    def _set_offset(self, index: i64, offset: i64) -> None:
+        offsets, at = self._offsets, 4 * index
+        offsets[at], offsets[at + 1] = offset & 255, (offset >> 8) & 255
+        offsets[at + 2], offsets[at + 3] = (offset >> 16) & 255, (offset >> 24) & 255
 
     def get(self, index: int) -> bytes:
         """Return one string."""
-        at: int = self._offsets[index]
-        return self._long[~at] if at < 0 else bytes(self._data[at + 1 : at + 1 + self._data[at]])
+        at: int = self._offset(index)
+        if at < 0:
+            return self._long[~at]
+        return b"" + self._data[at + 1 : at + 1 + self._data[at]]  # faster than calling `bytes`
 
     def between(self, start: int, stop: int) -> list[bytes]:
         """Return a slice."""
-        stop = min(stop, len(self._offsets))
+        stop = min(stop, len(self))
         if 512 * (stop - start) < len(self._data):
             return [self.get(index) for index in range(start, stop)]
-        offsets: list[int] = self._offsets[start:stop].tolist()
-        data = bytes(self._data)
-        return [self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]] for at in offsets]
+        data, offsets = b"" + self._data, b"" + self._offsets[4 * start : 4 * stop]
+        strings = [b""] * (len(offsets) >> 2)
+        for index in range(i64(len(strings))):
+            at = i64(read_i32_le(offsets, 4 * index))
+            strings[index] = self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]]
+        return strings
 
     def position(self, string: bytes, low: int, high: int) -> int:
         """Return where a string belongs in a sorted range, as `bisect_left` does."""
-        # Slices of bytes are cheaper than those of a bytearray, which pays for a short copy.
-        data = bytes(self._data) if len(self._data) < 512 * min(high - low - 1, 64) else b""
         while low < high:
             middle = (low + high) >> 1
-            at: int = self._offsets[middle] if len(data) > 0 else -1
-            if (self.get(middle) if at < 0 else data[at + 1 : at + 1 + data[at]]) < string:
+            if self._is_below(middle, string):
                 low = middle + 1
             else:
                 high = middle
         return low
 
+    def _is_below(self, index: int, string: bytes) -> bool:
+        """Return `get(index) < string`, without copying a short string."""
+        data, at = self._data, self._offset(index)
+        if at < 0:
+            return self._long[~at] < string
+        length: i64 = data[at]
+        for each in range(min(length, i64(len(string)))):
+            difference = data[at + 1 + each] - string[each]
+            if difference:
+                return difference < 0
+        return length < len(string)
+
     def insert(self, index: int, string: bytes) -> None:
-        """Insert a string before an index."""
-        if len(string) > self.short_bytes_max:
-            self._offsets.insert(index, self._add_long(string))
+        """Insert a string before an index, which may be the length."""
+        if index == len(self):
+            self._offsets += _NO_OFFSET
         else:
-            self._offsets.insert(index, len(self._data))
-            self._own().extend(_LENGTHS[len(string)] + string)
+            self._offsets[4 * index : 4 * index] = _NO_OFFSET
+        self._set_offset(index, self._add(string))
 
     def replace(self, index: int, string: bytes) -> None:
         """Replace one string."""
-        at: int = self._offsets[index]
+        at: int = self._offset(index)
         if at >= 0 and self._data[at] == len(string):
             self._own()[at + 1 : at + 1 + len(string)] = string
         else:
-            self.delete(index, index + 1)
-            self.insert(index, string)
+            self._release(index)
+            self._set_offset(index, self._add(string))
+            self._collect_garbage()
 
     def delete(self, start: int, stop: int) -> None:
         """Remove a slice."""
         for index in range(start, stop):
-            at: int = self._offsets[index]
-            if at < 0:
-                self._long[~at] = b""
-            self._garbage_bytes += _LONG_GARBAGE_BYTES if at < 0 else 1 + self._data[at]
-        del self._offsets[start:stop]
+            self._release(index)
+        del self._offsets[4 * start : 4 * stop]
+        self._collect_garbage()
+
+    def _release(self, index: int) -> None:
+        at: int = self._offset(index)
+        if at < 0:
+            self._long[~at] = b""
+        self._garbage_bytes += _LONG_GARBAGE_BYTES if at < 0 else 1 + self._data[at]
+
+    def _collect_garbage(self) -> None:
         size_bytes = len(self._data) + _LONG_GARBAGE_BYTES * len(self._long)
         if self._garbage_bytes > size_bytes // 3 + _SLACK_BYTES:
             fresh = Strings(self.between(0, len(self)), self.short_bytes_max)
@@ -145,7 +188,7 @@ class Strings:
 
     def share(self, index: int, string: bytes) -> None:
         """Use an equal object for a string, if that is a long one."""
-        at: int = self._offsets[index]
+        at: int = self._offset(index)
         if at < 0:
             self._long[~at] = string
 
@@ -164,12 +207,22 @@ class Strings:
 
     def dump(self) -> list[Any]:
         """Return the arguments of `load_strings`."""
-        return [bytes(self._data), dump_array(self._offsets), self._garbage_bytes, len(self._long)]
+        return [bytes(self._data), bytes(self._offsets), self._garbage_bytes, len(self._long)]
 
     def _own(self) -> bytearray:
         if self._is_shared:
             self._data, self._is_shared = self._data.copy(), False
         return self._data
+
+    def _add(self, string: bytes) -> int:
+        """Store a string, and return its offset."""
+        if len(string) > self.short_bytes_max:
+            return self._add_long(string)
+        data = self._own()
+        at = len(data)
+        data += _LENGTHS[len(string)]
+        data += string
+        return at
 
     def _add_long(self, string: bytes) -> int:
         if not self._long:
@@ -179,19 +232,17 @@ class Strings:
 
     def extend(self, strings: list[bytes]) -> None:
         """Append strings."""
-        chunks: list[bytes] = []
-        offsets: list[int] = []
-        at = len(self._data)
+        added, offsets, data = BytesWriter(), BytesWriter(), self._own()
+        begin: i64 = len(data)
         for string in strings:
             if len(string) > self.short_bytes_max:
-                offsets.append(self._add_long(string))
+                write_i32_le(offsets, self._add_long(string))
             else:
-                offsets.append(at)
-                chunks.append(_LENGTHS[len(string)])
-                chunks.append(string)
-                at += 1 + len(string)
-        self._own().extend(b"".join(chunks))
-        self._offsets.fromlist(offsets)
+                write_i32_le(offsets, i32(begin + len(added)))
+                added.append(len(string))
+                added.write(string)
+        data += added.getvalue()
+        self._offsets += offsets.getvalue()
 
 
 _LENGTHS: Final = [bytes([length]) for length in range(SHORT_BYTES_MAX + 1)]
@@ -203,10 +254,10 @@ def load_strings(dump: list[Any], long: list[bytes]) -> Strings:
     Raises ValueError or TypeError.
     """
     data, offsets, garbage_bytes, long_count = dump
-    if not 0 <= long_count <= len(long) or type(data) is not bytes:
+    if not 0 <= long_count <= len(long) or type(data) is not bytes or len(offsets) % 4:
         raise ValueError("a column of strings is incomplete")
     strings = Strings([])
-    strings._data, strings._offsets = bytearray(data), load_array("i", offsets)
+    strings._data, strings._offsets = bytearray(data), bytearray(offsets)
     strings._long, strings._garbage_bytes = untracked(long[:long_count]), garbage_bytes
     del long[:long_count]
     return strings

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Any, Final
 
-from rafter_kv.data.values.bucket import Bucket, place_of
+from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, place_of
 from rafter_kv.data.values.entry_order import EntryOrder
 
 MEMBER_BYTES: Final = 250
@@ -34,11 +34,11 @@ class CrowdedBucket(Bucket):
         self._by_number.compact()
         self._by_place.compact()
 
-    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         entry = self._shards[hash(member) % _SHARDS].get(member)
         return None if entry is None else entry[1]
 
-    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
         shard = self._own(member)
         entry = shard.get(member)
         if entry is not None:
@@ -51,7 +51,7 @@ class CrowdedBucket(Bucket):
         self.count += 1
         return None
 
-    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
         entry = self._own(member).pop(member, None)
         if entry is None:
             return None
@@ -64,7 +64,7 @@ class CrowdedBucket(Bucket):
         return [entry[1] for entry in self._by_number]
 
     def values(self) -> list[Any]:
-        return [self.get(member, b"") for member in self.keys()]
+        return [self.get(member, NO_DIGEST) for member in self.keys()]
 
     def member_at(self, index: int) -> bytes:
         member: bytes = self._by_number.at(index)[1]

@@ -10,12 +10,15 @@ from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
 from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, dump_array, load_array, load_strings
+from rafter_kv.data.values.long_sort import sort_at_once
 from rafter_kv.data.values.order_chunks import ColumnChunk, OrderChunk, TupleChunk
 from rafter_kv.data.values.relocation import Move, Relocation
 
 ORDER_PART: Final = "order"
 _TUPLES_MAX: Final = 2048
 _CHUNK_MAX: Final = 1024
+WHOLE_CHUNK_MIN: Final = _CHUNK_MAX // 2
+"""So many entries are worth a chunk of their own, as are the halves of one that has split."""
 _CACHED_MAX: Final = 128
 _CHUNK_MIN: Final = 128
 _left: Final[Any] = bisect_left
@@ -55,7 +58,8 @@ class EntryOrder(Order):
     __slots__ = ("_cached", "_cached_start", "_chunks", "_count", "_index", "_lasts", "_shared")
 
     def __init__(self, entries: Iterable[Any] = ()) -> None:
-        first = sorted(entries) if entries else []
+        first = [*entries]
+        sort_at_once(first)
         self._chunks: list[OrderChunk] = [TupleChunk(first)] if first else []  # none is empty
         self._lasts = first[-1:]  # the last entry of each chunk
         self._shared = [False] if first else []  # whether a clone has the chunk too
@@ -84,6 +88,10 @@ class EntryOrder(Order):
 
     def append_sorted(self, page: list[Any]) -> None:
         """Append a short, sorted list of entries that are above all present ones."""
+        if len(page) >= WHOLE_CHUNK_MIN and self.is_compact:
+            self._replace(len(self._chunks), len(self._chunks), _divided(TupleChunk(page)))
+            self._count += len(page)
+            return
         if not self._chunks:
             self._chunks, self._lasts, self._shared = [TupleChunk([])], [None], [False]
         last = len(self._chunks) - 1

@@ -9,15 +9,21 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
+from librt.vecs import vec
+from mypy_extensions import i64
+
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
 from rafter_kv.results import PAGE_VALUES
 
 SORTED_AT_ONCE_MAX: Final = 512
+_SCORED_AT_ONCE_MAX: Final = 2048
+"""The same for items that begin with a float, which mostly decides their order: a millisecond."""
+_FEW: Final = 16
 KEYS_AT_ONCE_MAX: Final = 32768
 """Sorting this many floats or short strings takes about 10 ms; pauses must stay below 50 ms."""
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
-_SCORE: Final = itemgetter(0)
+_FIRST: Final = itemgetter(0)
 
 
 class Selection:
@@ -103,20 +109,28 @@ def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     return result
 
 
+def sort_at_once(items: list[Any]) -> None:
+    """Sort a short list."""
+    if len(items) > _FEW and isinstance(items[0], tuple):
+        items.sort(key=_FIRST)  # which compares much faster than a tuple; only ties are left
+    items.sort()
+
+
 def sort_incrementally(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     """Sort the items of many short lists; return short lists again. Equal items keep their order.
 
     Empties `parts` as it proceeds, so that freeing them causes no pause.
     """
     count = sum(map(len, parts))
-    if count <= SORTED_AT_ONCE_MAX:
+    is_scored = count > 0 and _is_scored(next(chain.from_iterable(parts)))
+    at_once_max = _SCORED_AT_ONCE_MAX if is_scored else SORTED_AT_ONCE_MAX
+    if count <= at_once_max:
         items = [*chain.from_iterable(parts)]
-        if items and _is_scored(items[0]):
-            items.sort(key=_SCORE)  # floats compare much faster than tuples; only ties are left
-        items.sort()
-        yield STEPS_PER_SLICE
-        return [items] if items else []
-    borders = yield from _borders(parts, count)
+        sort_at_once(items)
+        yield max(STEPS_PER_SLICE, count // 4)
+        return [items[at : at + PAGE_VALUES] for at in range(0, count, PAGE_VALUES)]
+    borders_max = _BORDERS_MAX * (2 if is_scored else 1)
+    borders = yield from _borders(parts, count, min(borders_max, 2 * count // at_once_max))
     # Partitions: below the first pivot, equal to it, between it and the second, and so on.
     places: list[list[list[Any]]] = [[[]] for _ in range(2 * len(borders) + 1)]
     scores = [border[0] for border in borders if _is_scored(border)]
@@ -143,8 +157,9 @@ def _distribute(
     items: list[Any], borders: list[Any], scores: list[float], places: list[list[list[Any]]]
 ) -> None:
     """Append each item to its partition. `scores` are the scores of the pivots, if any."""
+    numbers = vec[float](scores)
     for item in items:
-        number = _place_by_score(scores, item) if scores else -1
+        number = _place_by_score(numbers, item[0]) if scores else -1
         if number < 0:
             at = bisect_left(borders, item)
             number = 2 * at + 1 if at < len(borders) and borders[at] == item else 2 * at
@@ -154,10 +169,10 @@ def _distribute(
         place[-1].append(item)
 
 
-def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
-    """Return the place of an item; -1 if it has the score of a border."""
-    score: float = item[0]
-    low, high = 0, len(scores)
+def _place_by_score(scores: vec[float], score: float) -> int:
+    """Return the place of an item with a score; -1 if that is the score of a border."""
+    low: i64 = 0
+    high: i64 = len(scores)
     while low < high:
         middle = (low + high) >> 1
         if scores[middle] < score:
@@ -167,9 +182,8 @@ def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
     return -1 if low < len(scores) and scores[low] == score else 2 * low
 
 
-def _borders(parts: list[list[Any]], count: int) -> Incremental[list[Any]]:
-    """Return sorted, distinct pivots that divide the items into about equal parts."""
-    wanted = min(_BORDERS_MAX, 2 * count // SORTED_AT_ONCE_MAX)
+def _borders(parts: list[list[Any]], count: int, wanted: int) -> Incremental[list[Any]]:
+    """Return about `wanted` sorted, distinct pivots that divide the items into equal parts."""
     step = max(1, count // (_SAMPLES_PER_BORDER * wanted))
     samples: list[Any] = []
     passed = 0
@@ -177,7 +191,7 @@ def _borders(parts: list[list[Any]], count: int) -> Incremental[list[Any]]:
         samples += part[-passed % step :: step]
         passed += len(part)
         yield 1
-    samples.sort()
+    sort_at_once(samples)
     yield len(samples) // 2
     borders: list[Any] = []
     for item in samples[_SAMPLES_PER_BORDER // 2 :: _SAMPLES_PER_BORDER]:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sized
-from typing import Any, Final
+from typing import Any, Final, final
 
-from rafter_kv.data.values.bucket import Bucket, digest_of, sector_of
+from librt.strings import StringWriter
+
+from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, digest_of, sector_of, tag_of
 from rafter_kv.data.values.columns import (
     REPEATED_BYTES_MAX,
     SHORT_BYTES_MAX,
     Strings,
+    array_of_doubles,
     dump_array,
     load_array,
     load_strings,
@@ -24,9 +26,8 @@ _EQUAL_TAGS_MAX: Final = 12
 """A bucket exceeds these only if the hashes of its members were made to collide."""
 
 
-def tag_of(digest: bytes) -> str:
-    """Return 15 bits of a member's xxh3 digest as a character, so that `str.find` can search."""
-    return chr(0x100 + ((digest[0] << 7) | (digest[1] >> 1)))
+def _known(digest: int, member: bytes) -> int:
+    return digest_of(member) if digest == NO_DIGEST else digest
 
 
 def _column_of(values: list[Any]) -> Any:  # noqa: ANN401 - see `MemberBucket`
@@ -34,7 +35,7 @@ def _column_of(values: list[Any]) -> Any:  # noqa: ANN401 - see `MemberBucket`
         return None
     if isinstance(values[0], bytes):
         return Strings(values)
-    return array("d", values) if isinstance(values[0], float) else values
+    return array_of_doubles(values) if isinstance(values[0], float) else values
 
 
 def _short_bytes_max(value: Any) -> int:  # noqa: ANN401
@@ -42,6 +43,7 @@ def _short_bytes_max(value: Any) -> int:  # noqa: ANN401
     return REPEATED_BYTES_MAX if isinstance(value, float) else SHORT_BYTES_MAX
 
 
+@final
 class MemberBucket(Bucket):
     """Members with their tags and values, which must all have one type.
 
@@ -57,9 +59,9 @@ class MemberBucket(Bucket):
         self.members = Strings(members, _short_bytes_max(values[0] if values else None))
         self._values: Any = _column_of(values)
 
-    def find(self, member: bytes, digest: bytes) -> int:
+    def find(self, member: bytes, digest: int) -> int:
         """Return the index of a member, or -1."""
-        tag, others = tag_of(digest or digest_of(member)), 0
+        tag, others = chr(tag_of(_known(digest, member))), 0
         index = self.tags.find(tag)
         while index >= 0 and self.members.get(index) != member:
             index = self.tags.find(tag, index + 1)
@@ -68,12 +70,12 @@ class MemberBucket(Bucket):
             self.is_outgrown = True
         return index
 
-    def get(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401
+    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401
         index = self.find(member, digest)
         return None if index < 0 else self._value_at(index)
 
-    def exchange(self, member: bytes, digest: bytes, value: Any) -> Any:  # noqa: ANN401
-        digest = digest or digest_of(member)
+    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401
+        digest = _known(digest, member)
         index = self.find(member, digest)
         if index < 0:
             self.append(member, digest, value)
@@ -107,8 +109,8 @@ class MemberBucket(Bucket):
             return values.between(0, len(self.tags))
         return [True] * len(self.tags) if values is None else [*values]
 
-    def append(self, member: bytes, digest: bytes, value: Any) -> None:  # noqa: ANN401
-        values, count, digest = self._values, self.count, digest or digest_of(member)
+    def append(self, member: bytes, digest: int, value: Any) -> None:  # noqa: ANN401
+        values, count, digest = self._values, self.count, _known(digest, member)
         if not count:
             self._values = _column_of([value])
             self.members.short_bytes_max = _short_bytes_max(value)
@@ -117,14 +119,16 @@ class MemberBucket(Bucket):
         elif values is not None:
             values.append(value)
         self.members.insert(count, member)
-        self.tags += tag_of(digest)
+        tags, self.tags = self.tags, ""  # a string with only one reference grows in place
+        tags += chr(tag_of(digest))
+        self.tags = tags
         self.count += 1
         if self._sectors:
             self._sectors += bytes([sector_of(digest, self._depth)])
         if count >= _MEMBERS_MAX:
             self.is_outgrown = True
 
-    def pop(self, member: bytes, digest: bytes) -> Any:  # noqa: ANN401
+    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401
         index = self.find(member, digest)
         if index < 0:
             return None
@@ -173,7 +177,34 @@ class MemberBucket(Bucket):
 
 def columns_of(members: list[bytes], values: list[Any]) -> MemberBucket:
     """Return a bucket of distinct members."""
-    return MemberBucket("".join([tag_of(digest_of(each)) for each in members]), members, values)
+    tags = StringWriter()
+    for member in members:
+        tags.append(tag_of(digest_of(member)))
+    return MemberBucket(tags.getvalue(), members, values)
+
+
+class BucketBuilder:
+    """Collects distinct members whose tags are known."""
+
+    __slots__ = ("_members", "_tags", "_values")
+
+    def __init__(self) -> None:
+        self._tags = StringWriter()
+        self._members: list[bytes] = []
+        self._values: list[Any] = []
+
+    def __len__(self) -> int:
+        return len(self._members)
+
+    def add(self, tag: int, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
+        """Append a member."""
+        self._tags.append(tag)
+        self._members.append(member)
+        self._values.append(value)
+
+    def bucket(self) -> MemberBucket:
+        """Return a bucket with the members so far."""
+        return MemberBucket(self._tags.getvalue(), self._members, self._values)
 
 
 def load_bucket(part: list[Any], long: list[bytes]) -> MemberBucket:

@@ -10,10 +10,11 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sized
 from typing import Any, Final
 
-from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, Strings
+from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, Strings, array_of_doubles
 
 _left: Final[Any] = bisect_left
 _right: Final[Any] = bisect_right
+_zip: Final[Any] = zip
 
 
 class OrderChunk:
@@ -88,7 +89,7 @@ class TupleChunk(OrderChunk):
 
     def packed(self, start: int, stop: int) -> ColumnChunk:
         entries = self._entries[start:stop]
-        scores = array("d", [entry[0] for entry in entries])
+        scores = array_of_doubles([entry[0] for entry in entries])
         return ColumnChunk(scores, Strings([entry[1] for entry in entries], REPEATED_BYTES_MAX))
 
     def allocations(self) -> list[Sized]:
@@ -120,8 +121,7 @@ class ColumnChunk(OrderChunk):
         return self.scores[index], self.members.get(index)
 
     def between(self, start: int, stop: int) -> list[Any]:
-        scores, members = self.scores, self.members.between(start, stop)
-        return [(scores[start + at], members[at]) for at in range(len(members))]
+        return [*_zip(self.scores[start:stop], self.members.between(start, stop))]
 
     def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
         self.scores.insert(index, entry[0])

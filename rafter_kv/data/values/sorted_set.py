@@ -23,7 +23,7 @@ from rafter_kv.data.values.collection import (
     packed_memory,
 )
 from rafter_kv.data.values.columns import REPEATED_BYTES_MAX
-from rafter_kv.data.values.entry_order import ORDER_PART, EntryOrder, Order
+from rafter_kv.data.values.entry_order import ORDER_PART, WHOLE_CHUNK_MIN, EntryOrder, Order
 from rafter_kv.data.values.long_sort import sort_incrementally
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
@@ -50,7 +50,7 @@ _INDEXED_MIN: Final = 32
 _INDEXED_BYTES: Final = 600
 _MEMBERS_PER_USE: Final = 4
 """An indexed array serves one more search per this many members, since decoding costs a sort."""
-_FILTERED_SHARE: Final = 16
+_FILTERED_SHARE: Final = 8
 """To remove more than 1/N of the members, a pass over all is cheaper than a search for each."""
 _DELETED_MAX: Final = 4096
 
@@ -247,22 +247,32 @@ class SortedSet(TableCollection):
         for member in table.members():
             self._count(member)
 
-    def adopt(self, table: Table) -> Incremental[None]:
-        """Take over a table of members and scores. The set must not have counted any member."""
+    def adopt(self, table: Table, ordered: list[list[Any]] | None = None) -> Incremental[None]:
+        """Take over a table of members and scores. The set must not have counted any member.
+
+        A caller that has the entries in their order passes them in pages, which are consumed.
+        """
         if len(table) <= SORTED_AT_ONCE_MAX:
             self.take_table(table)
             return
         self.table, self.is_compact = table, False
-        pages: list[list[Any]] = []
-        for entries in pages_of(zip(table.values(), table.members(), strict=True)):
-            self._bytes += sum([len(member) for _, member in entries])
-            pages.append(entries)
-            yield len(entries)
-        pages = yield from sort_incrementally(pages)
+        if ordered is None:
+            pages: list[list[Any]] = []
+            for entries in pages_of(zip(table.values(), table.members(), strict=True)):
+                pages.append(entries)
+                yield len(entries) // 2
+            ordered = yield from sort_incrementally(pages)
         order = self._order = EntryOrder()
-        for page in draining(pages):
-            order.append_sorted(page)
-            yield len(page)
+        chunk: list[Any] = []
+        for page in draining(ordered):
+            chunk += page
+            for entry in page:
+                member: bytes = entry[1]
+                self._bytes += len(member)
+            if len(chunk) >= WHOLE_CHUNK_MIN or len(order) + len(chunk) == len(table):
+                order.append_sorted(chunk)
+                chunk = []
+            yield len(page) // 2
 
     def remove(self, member: bytes) -> bool:
         """Remove a member; return whether it existed."""
@@ -305,11 +315,15 @@ class SortedSet(TableCollection):
                 self._follow(self._index, member, score, None)
         return entries
 
+    def discards_faster(self, count: int) -> bool:
+        """Return whether `discard_between` takes less time than `remove_between` for so many."""
+        is_many = count > CHANGES_PER_PAGE and _FILTERED_SHARE * count > len(self.table)
+        return is_many and self.table.can_filter
+
     def discard_between(self, start: int, stop: int) -> Incremental[None]:
         """Like `remove_between`, for any number of entries, which it does not return."""
         order, count = self._order, stop - start
-        is_many = count > CHANGES_PER_PAGE and _FILTERED_SHARE * count > len(self.table)
-        if order is None or not is_many or not self.table.can_filter:
+        if order is None or not self.discards_faster(count):
             for left in range(count, 0, -CHANGES_PER_PAGE):
                 size = len(self.remove_between(start, start + min(left, CHANGES_PER_PAGE)))
                 yield size * self.table.change_cost

@@ -28,6 +28,7 @@ from rafter_kv.data.values.bucket import (
     digest_of,
     low_bits,
     reversed_bits,
+    tag_of,
 )
 from rafter_kv.data.values.collection import (
     PACKED_MEMBERS_MAX,
@@ -40,10 +41,10 @@ from rafter_kv.data.values.columns import LONG_PART, encode_exactly
 from rafter_kv.data.values.crowded_bucket import CrowdedBucket
 from rafter_kv.data.values.member_bucket import (
     BUCKET_PART,
+    BucketBuilder,
     MemberBucket,
     columns_of,
     load_bucket,
-    tag_of,
 )
 from rafter_kv.data.values.relocation import Move, Relocation, relocated
 
@@ -53,6 +54,8 @@ _BUCKET_MEMBERS_MIN: Final = 128
 WHOLE_MAX: Final = 128
 """A table up to this size is scanned in one step regardless of COUNT, as in Redis."""
 _TRIES: Final = 64
+_RESERVED_MAX: Final = 512
+"""The most buckets that are created at once."""
 _BUCKET_BYTES: Final = 500
 TABLE_PART: Final = "table"
 
@@ -138,6 +141,21 @@ class Table:
                 self._split()
         return old
 
+    def add(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
+        """Like `put`, for a new member of a table that was never packed or forked: no search."""
+        self.restore(member, value)
+        if self._count > BUCKET_MEMBERS_MAX * len(self._buckets):
+            self._split()
+
+    def reserve(self, count: int) -> None:
+        """Prepare an empty table that will grow to at least `count` members before it is read.
+
+        This saves the splits on the way, and gives the same table: the number of buckets follows
+        from the number of members, and a split keeps their order.
+        """
+        if count > BUCKET_MEMBERS_MAX:
+            self.begin_with(min((count - 1) // BUCKET_MEMBERS_MAX + 1, _RESERVED_MAX))
+
     def pop(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Remove a member and return its value, None if it was not there."""
         if self._owned is not None and self.get(member) is None:
@@ -166,17 +184,14 @@ class Table:
         for number in range(len(self._buckets)):
             bucket = self._buckets[number]
             members, values = bucket.keys(), bucket.values()
-            kept: list[int] = []
+            assert isinstance(bucket, MemberBucket), "see `can_filter`"
+            kept = BucketBuilder()
             for at in range(len(members)):
                 if is_kept(members[at], values[at]):
-                    kept.append(at)
+                    kept.add(ord(bucket.tags[at]), members[at], values[at])
                 else:
                     removed_bytes += len(members[at])
-            assert isinstance(bucket, MemberBucket), "see `can_filter`"
-            tags = "".join([bucket.tags[at] for at in kept])
-            self._buckets[number] = MemberBucket(
-                tags, [members[at] for at in kept], [values[at] for at in kept]
-            )
+            self._buckets[number] = kept.bucket()
             self._count -= len(members) - len(kept)
             yield len(members) // 4  # without a search
         self._owned = None
@@ -502,11 +517,11 @@ class Table:
         """Return the buckets, so that they can be freed one by one."""
         return [*self._buckets]
 
-    def _digest(self, member: bytes) -> bytes:
+    def _digest(self, member: bytes) -> int:
         return NO_DIGEST if len(self._buckets) == 1 else digest_of(member)
 
-    def _number_for(self, digest: bytes) -> int:
-        return self._number_of(low_bits(digest)) if len(digest) else 0
+    def _number_for(self, digest: int) -> int:
+        return 0 if digest == NO_DIGEST else self._number_of(low_bits(digest))
 
     def _number_of(self, bits: int) -> int:
         number = bits & (2 * self._round - 1)
@@ -553,16 +568,16 @@ class Table:
         added = self.bucket_count
         number = added - self._round
         members, values = self._buckets[number].keys(), self._buckets[number].values()
-        digests = [digest_of(member) for member in members]
-        halves: list[Bucket] = []
-        for bit in (0, self._round):
-            chosen = [at for at, each in enumerate(digests) if low_bits(each) & self._round == bit]
-            if len(chosen) == len(members) and isinstance(self._buckets[number], CrowdedBucket):
-                halves.append(self._own(number))
-                continue
-            tags = "".join([tag_of(digests[at]) for at in chosen])
-            names = [members[at] for at in chosen]
-            halves.append(MemberBucket(tags, names, [values[at] for at in chosen]))
+        staying, moving = BucketBuilder(), BucketBuilder()
+        for at, member in enumerate(members):
+            digest = digest_of(member)
+            half = moving if low_bits(digest) & self._round else staying
+            half.add(tag_of(digest), member, values[at])
+        is_crowded = isinstance(self._buckets[number], CrowdedBucket)
+        halves: list[Bucket] = [
+            self._own(number) if is_crowded and len(half) == len(members) else half.bucket()
+            for half in (staying, moving)
+        ]
         self._buckets[number] = halves[0]
         self._buckets.append(halves[1])
         if self._owned is not None:
