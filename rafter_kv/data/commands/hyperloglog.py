@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE, Incremental
-from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list
+from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
 from rafter_kv.data.commands.long_commands import incremental
@@ -56,17 +56,13 @@ def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
     """PFADD key [element ...]."""
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms))
-    value, at = old or EMPTY, 2
+    value = old or EMPTY
     try:
-        while at < len(arguments):
-            count, steps = CHANGES_PER_PAGE, STEPS_PER_SLICE
-            if not is_dense(value):
-                # The register of each element is searched for in the runs.
-                count, steps = 1, len(value) // COMPARED_PER_STEP
-            value = raised(value, [place_of(element) for element in arguments[at : at + count]])
-            at += count
-            if at < len(arguments):
-                yield steps
+        for at in range(2, len(arguments), STEPS_PER_SLICE):
+            if at > 2:
+                yield STEPS_PER_SLICE * (1 if is_dense(value) else CHANGE_COST)
+            elements = as_list(arguments[at : at + STEPS_PER_SLICE])
+            value = raised(value, [place_of(element) for element in elements])
     except CorruptError:
         return _CORRUPT
     if value is old:

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 FACTOR: Final = -4132994306676758123
@@ -30,16 +31,10 @@ def murmur_word(data: bytes, seed: i64) -> i64:
     digest: i64 = seed ^ (size * FACTOR)
     at: i64 = 0
     while at + 8 <= size:
-        digest = (digest ^ (_mixed(_word(data, at, at + 8) * FACTOR) * FACTOR)) * FACTOR
+        digest = (digest ^ (_mixed(read_i64_le(data, at) * FACTOR) * FACTOR)) * FACTOR
         digest = (((digest >> 32) & 0xFFFFFFFF) << 32) | (digest & 0xFFFFFFFF)
         at += 8
     if at < size:
         digest = (digest ^ _word(data, at, size)) * FACTOR
     digest = _mixed(_mixed(digest) * FACTOR)
     return (((digest >> 32) & 0xFFFFFFFF) << 32) | (digest & 0xFFFFFFFF)
-
-
-def murmur_hash_64a(data: bytes, seed: int) -> int:
-    """Return the hash as an unsigned number. The seed is a signed one."""
-    digest = murmur_word(data, seed)
-    return (int((digest >> 32) & 0xFFFFFFFF) << 32) | int(digest & 0xFFFFFFFF)

@@ -18,7 +18,7 @@ from mypy_extensions import i64
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.values.kernels import KERNELS
-from rafter_kv.data.values.murmur import murmur_hash_64a
+from rafter_kv.data.values.murmur import murmur_word
 from rafter_kv.data.values.sparse_registers import (
     ALL_ZERO,
     REGISTERS,
@@ -101,8 +101,8 @@ def _dense(header: bytes, registers: bytes) -> bytes:
 
 def place_of(element: bytes) -> tuple[int, int]:
     """Return an element's register index and rank."""
-    digest = murmur_hash_64a(element, _SEED)
-    rest = (digest >> _INDEX_BITS) | (1 << _COUNT_MAX)
+    digest = murmur_word(element, _SEED)
+    rest: int = (digest >> _INDEX_BITS) | (1 << _COUNT_MAX)  # only its lowest 1 counts
     return digest & (REGISTERS - 1), (rest & -rest).bit_length()
 
 

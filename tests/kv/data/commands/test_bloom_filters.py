@@ -19,7 +19,7 @@ from rafter_kv.data.rdb.file_reader import MODULE_KEYS, UNREAD_FILTERS, RdbFile
 from rafter_kv.data.rdb.inflation import inflated_bytes
 from rafter_kv.data.rdb.modules import module_id
 from rafter_kv.data.rdb.primitives import write_length
-from rafter_kv.data.values.murmur import FACTOR, murmur_hash_64a
+from rafter_kv.data.values.murmur import FACTOR, murmur_word
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import OK, WRONG_TYPE
 from rafter_kv.tools.importing.append_only import AppendOnly
@@ -40,8 +40,8 @@ def group() -> Group:
 
 
 def hashes_of(item: bytes) -> tuple[int, int]:
-    first = murmur_hash_64a(item, FACTOR)
-    return first, murmur_hash_64a(item, first - (first >> 63 << 64))
+    first = murmur_word(item, FACTOR) % (1 << 64)
+    return first, murmur_word(item, first - (first >> 63 << 64)) % (1 << 64)
 
 
 def bits_of(items: Iterable[bytes], bits: int, hashes: int) -> bytes:

@@ -69,7 +69,7 @@ def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
     elements = [b"%d" % number for number in range(1200)]
     adding = pfadd(keyspace, [b"PFADD", b"a", *elements], 0)
     assert isinstance(adding, LongCommand)
-    assert sum(1 for _ in adding.executed()) > 900
+    assert sum(1 for _ in adding.executed()) > 4  # after the part that ran inline
     merging = pfmerge(keyspace, [b"PFMERGE", b"b", b"a"], 0)
     assert isinstance(merging, LongCommand)
     assert sum(1 for _ in merging.executed()) > 30
@@ -85,7 +85,7 @@ def test_many_elements_are_added_to_a_dense_value_in_slices() -> None:
     keyspace.replace(b"a", DENSE)
     adding = pfadd(keyspace, [b"PFADD", b"a", *(b"%d" % number for number in range(10_000))], 0)
     assert isinstance(adding, LongCommand)
-    assert sum(1 for _ in adding.executed()) > 200
+    assert sum(1 for _ in adding.executed()) > 60
     assert pfcount(keyspace, [b"PFCOUNT", b"a"], 0) == pytest.approx(10_000, rel=0.02)
 
 

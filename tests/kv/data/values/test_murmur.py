@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.data.values.murmur import murmur_hash_64a
+from rafter_kv.data.values.murmur import murmur_word
 
 
 @pytest.mark.parametrize(
@@ -13,4 +13,4 @@ from rafter_kv.data.values.murmur import murmur_hash_64a
     ],
 )
 def test_the_hash_is_that_of_the_published_function(data: bytes, digest: int) -> None:
-    assert murmur_hash_64a(data, 0xADC83B19) == digest
+    assert murmur_word(data, 0xADC83B19) % (1 << 64) == digest

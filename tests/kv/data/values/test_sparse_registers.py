@@ -1,3 +1,5 @@
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -51,3 +53,23 @@ def test_runs_of_too_many_or_too_few_registers_are_refused(runs: bytes) -> None:
     if len(runs) < 3:
         with pytest.raises(CorruptError):
             SparseRegisters(runs).raise_to(REGISTERS - 1, 1, 3000)
+
+
+def test_marks_do_not_affect_runs_that_are_split_and_joined_around_them() -> None:
+    random = Random(1)
+    for _ in range(40):
+        marked, runs = SparseRegisters(ALL_ZERO), ALL_ZERO
+        for _ in range(150):
+            index = 512 * random.choice([1, 2, 9, 31]) + random.randint(-6, 6)
+            value, fresh = random.randint(1, 3), SparseRegisters(runs)
+            assert marked.raise_to(index, value, 3000) == fresh.raise_to(index, value, 3000)
+            runs = fresh.runs
+            assert marked.runs == runs
+
+
+def test_neighbors_with_equal_values_are_joined() -> None:
+    sparse = SparseRegisters(ALL_ZERO)
+    sparse.raise_to(100, 5, 3000)
+    assert sparse.runs.hex(" ") == "40 63 90 7f 9a"
+    sparse.raise_to(101, 5, 3000)
+    assert sparse.runs.hex(" ") == "40 63 91 7f 99"
