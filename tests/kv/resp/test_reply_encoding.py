@@ -9,8 +9,10 @@ from rafter_core.slices import finish
 from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
 from rafter_kv.resp.reply_encoding import (
     CHUNK_BYTES,
+    ERRORS,
     VALUE_BYTES,
     Encoder,
+    EncodingArray,
     encode,
     encode_into,
     error_text,
@@ -115,6 +117,24 @@ def test_a_reply_is_the_same_wherever_it_is_suspended_and_paged(mark: str, proto
         assert kept_bytes([arrived]) == kept_bytes([sent]) == kept_bytes([plain])
         chunks = chunks_of([plain, arrived, 1], protocol, budget)
         assert b"".join(chunks) == encode(plain, protocol) * 2 + b":1\r\n"
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("mark", ["", MAP, SET, PAIRS])
+def test_pages_that_are_encoded_on_arrival_give_the_same_reply(mark: str, protocol: int) -> None:
+    usual: list[Any] = [b"m", 1.5, None, [b"a", [7]], b"x" * 1024, b"y" * 5000] * 4
+    pages = [usual, [b"short", 1], [*usual, b"", bytes(CHUNK_BYTES + 1)], ["-ERR no", 1, *usual]]
+    pages += [usual] * 30
+    plain = [*mark, *[value for page in pages for value in page]]
+    for budget in 1, CHUNK_BYTES:
+        array = EncodingArray(mark, protocol)
+        for page in pages:
+            array.receive(array.count, page)
+        assert held_bytes([array]) > CHUNK_BYTES + 30 * 4 * 6000
+        errors_before = ERRORS.total
+        chunks = chunks_of([array.result()], protocol, budget)
+        assert ERRORS.total == errors_before + 1
+        assert b"".join(chunks) == encode(plain, protocol)
 
 
 def test_pages_have_the_released_wire_format() -> None:
