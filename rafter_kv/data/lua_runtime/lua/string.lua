@@ -35,7 +35,7 @@ string.gfind = string.gmatch
 function string.gsub(...)
     local text, pattern, replacement = ...
     if type(text) == 'string' and #text <= limits[pattern]
-        and (type(replacement) ~= 'string' or (#text + 1) * #replacement <= 4 * CHUNK_BYTES) then
+        and (type(replacement) ~= 'string' or (#text + 1) * #replacement <= patterns.REPLACED_BYTES_MAX) then
         return gsub(...)
     end
     return patterns.gsub(...)

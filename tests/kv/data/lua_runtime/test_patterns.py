@@ -45,7 +45,7 @@ PIECES = [
 COMPARE = b"""
     local common, patterns = ...
     common = loadstring(common)({}, function(message) error(message, 0) end)
-    patterns = loadstring(patterns)(common)
+    patterns = loadstring(patterns, '=patterns')(common)
     local function all(library, text, pattern, number, replacement)
         local lines, each = {}, library.gmatch(text, pattern)
         local function add(...)
@@ -58,10 +58,14 @@ COMPARE = b"""
         for _, with in ipairs({replacement, {a = 1, b = {}}, add}) do
             add(pcall(library.gsub, text, pattern, with, number))
         end
-        for _ = 1, 4 do if not add(pcall(each)) then break end end
-        return table.concat(lines, '|')
+        for _ = 1, 12 do if not add(pcall(each)) then break end end
+        -- The sandbox replaces the position that C adds to an error.
+        return (table.concat(lines, '|'):gsub('patterns:%d+: ', ''))
     end
-    return function(...) return all(patterns, ...), all(string, ...) end
+    return function(limit, ...)
+        patterns.limits = setmetatable({}, {__index = function() return limit end})
+        return all(patterns, ...), all(string, ...)
+    end
 """
 
 
@@ -77,8 +81,10 @@ def test_random_patterns_match_as_in_c() -> None:
         pattern = "".join(generator.choices(PIECES, k=generator.randrange(6))).encode()
         number = generator.choice([None, None, -20, -2, 0, 1, 3, 20])
         replacement = generator.choice([b"", b"<%0%1>", b"%2", b"%%x%"])
-        ours, theirs = compare(text, pattern, number, replacement)
-        assert ours == theirs, (text, pattern, number, replacement)
+        # The C matcher gets pieces up to this length: none, some, or the whole text.
+        for limit in -1, generator.randrange(10):
+            ours, theirs = compare(limit, text, pattern, number, replacement)
+            assert ours == theirs, (limit, text, pattern, number, replacement)
 
 
 def test_a_deep_pattern_is_an_error_and_no_crash() -> None:
@@ -92,6 +98,9 @@ def test_a_deep_pattern_is_an_error_and_no_crash() -> None:
         "s:reverse() == ('cba'):rep(5e5)",
         "(s .. 'd'):find('cd', 1, true) == #s",
         "s:gsub('b', '', 3000) == ('ac'):rep(3000) .. s:sub(9001)",
+        "s:gsub('(a)b+', '%1') == ('ac'):rep(5e5)",
+        "(s .. 'key=12;'):match('key=(.-);') == '12'",
+        "(s .. 'ab1'):gmatch('([ab]+)%d')() == 'ab'",
         "table.concat(t, ',', 2, 9001) == ('x,'):rep(8999) .. 'x'",
         "table.remove(t, 1) == 'first' and #t == 3e5 - 1",
         "not table.insert(t, 1, 'new') and t[2] == 'first' and #t == 3e5 + 1",
