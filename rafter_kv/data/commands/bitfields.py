@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
@@ -37,12 +38,12 @@ class _Step:
 def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
     """Parse the subcommands. Raises CommandError."""
     steps: list[_Step] = []
-    overflow = b"WRAP"
+    words, overflow = as_list(arguments), b"WRAP"
     at = 2
-    while at < len(arguments):
-        name, left = arguments[at].upper(), len(arguments) - at - 1
+    while at < len(words):
+        name, left = words[at].upper(), len(words) - at - 1
         if name == b"OVERFLOW" and left:
-            overflow = arguments[at + 1].upper()
+            overflow = words[at + 1].upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
                 raise CommandError("-ERR Invalid OVERFLOW type specified")
             at += 2
@@ -50,9 +51,9 @@ def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
         is_read = name == b"GET"
         if left < (2 if is_read else 3) or name not in (b"GET", b"SET", b"INCRBY"):
             raise CommandError(SYNTAX_ERROR)
-        step = _Step(name, arguments[at + 1], overflow)
-        step.offset = parse_bit_offset(arguments[at + 2], bytes_max, step.width)
-        step.amount = 0 if is_read else require_integer(arguments[at + 3])
+        step = _Step(name, words[at + 1], overflow)
+        step.offset = parse_bit_offset(words[at + 2], bytes_max, step.width)
+        step.amount = 0 if is_read else require_integer(words[at + 3])
         steps.append(step)
         at += 3 if is_read else 4
     return steps
@@ -70,8 +71,8 @@ def written_length(arguments: Arguments) -> int:
 
 def _parse_type(text: bytes) -> tuple[bool, int]:
     """Return whether integers of a type such as i16 or u8 have a sign, and their width in bits."""
-    is_signed = text[:1] == b"i"
-    width = parse_integer(text[1:]) if text[:1] in (b"i", b"u") else None
+    is_signed = text.startswith(b"i")
+    width = parse_integer(text[1:]) if is_signed or text.startswith(b"u") else None
     if width is None or not 1 <= width <= (64 if is_signed else 63):
         raise CommandError(
             "-ERR Invalid bitfield type. Use something like i16 u8. "

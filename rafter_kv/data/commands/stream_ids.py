@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from rafter_kv.data.commands.arguments import integer_text
+from rafter_kv.data.commands.arguments import integer_text, parse_integer
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.results import CommandError
 
@@ -76,6 +76,9 @@ def _is_open(text: bytes) -> bool:
 
 def _parse_word(text: bytes) -> int:
     """Parse an unsigned 64-bit integer, or return -1. Like C, accept spaces and a plus sign."""
+    number = parse_integer(text)  # the usual spelling, in native arithmetic
+    if number is not None:
+        return max(number, -1)
     if not text.isdigit() and not _NUMBER.fullmatch(text):
         return -1
     value = int(text)

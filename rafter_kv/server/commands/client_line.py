@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafter_kv.server.front_end.message_hub import CHANNEL, KINDS, PATTERN, SHARD_CHANNEL
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
+
+_PRINTABLE: Final = bytes(byte if 33 <= byte <= 126 else ord("?") for byte in range(256))
 
 
 def client_line(
@@ -20,53 +22,31 @@ def client_line(
     of CLIENT INFO and ACL LOG, and reject unknown fields.
     """
     name = command or client.last_name[:32].lower() or b"NULL"
-    printable = bytes(byte if 33 <= byte <= 126 else 63 for byte in name)
     subscriptions = ((),) * KINDS if client.subscriptions is None else client.subscriptions.names
-    fields: tuple[tuple[bytes, object], ...] = (
-        (b"id", client.client_id),
-        (b"addr", client.peer_address),
-        (b"laddr", client.local_address),
-        (b"fd", client.file_number),
-        (b"name", client.name),
-        (b"age", int(now - client.connected_seconds)),
-        (b"idle", 0 if command else int(now - client.last_seconds)),
-        (b"flags", _flags(client)),
-        (b"db", client.database),
-        (b"sub", len(subscriptions[CHANNEL])),
-        (b"psub", len(subscriptions[PATTERN])),
-        (b"ssub", len(subscriptions[SHARD_CHANNEL])),
-        (b"multi", -1 if client.queued is None else len(client.queued.commands)),
-        (b"qbuf", client.retained_bytes),
-        (b"qbuf-free", 0),
-        (b"argv-mem", 0),
-        (b"multi-mem", 0 if client.queued is None else client.queued.size_bytes),
-        (b"rbs", 0),
-        (b"rbp", 0),
-        (b"obl", 0),
-        (b"oll", client.unanswered_commands),
-        (b"omem", client.write_buffer_bytes),
-        (
-            b"tot-mem",
-            client.standing_bytes
-            + max(client.counted_bytes, client.retained_bytes + client.write_buffer_bytes),
-        ),
-        (b"events", b"r"),
-        (b"cmd", printable),
-        (b"user", client.user.name),
-        (b"redir", -1 if client.tracking is None else client.tracking.redirect_id),
-        (b"resp", client.protocol),
-        (b"lib-name", client.library_name),
-        (b"lib-ver", client.library_version),
-    )
+    queued, input_bytes = client.queued, client.retained_bytes
+    output_bytes = client.write_buffer_bytes
+    total_bytes = client.standing_bytes + max(client.counted_bytes, input_bytes + output_bytes)
+    fields = [
+        b"id=%d" % client.client_id,
+        b"addr=%b laddr=%b" % (client.peer_address.encode(), client.local_address.encode()),
+        b"fd=%d name=%b" % (client.file_number, client.name),
+        b"age=%d" % int(now - client.connected_seconds),
+        b"idle=%d" % (0 if command else int(now - client.last_seconds)),
+        b"flags=%b db=%d" % (_flags(client), client.database),
+        b"sub=%d psub=%d" % (len(subscriptions[CHANNEL]), len(subscriptions[PATTERN])),
+        b"ssub=%d" % len(subscriptions[SHARD_CHANNEL]),
+        b"multi=%d" % (-1 if queued is None else len(queued.commands)),
+        b"qbuf=%d qbuf-free=0 argv-mem=0" % input_bytes,
+        b"multi-mem=%d rbs=0 rbp=0 obl=0" % (0 if queued is None else queued.size_bytes),
+        b"oll=%d omem=%d tot-mem=%d" % (client.unanswered_commands, output_bytes, total_bytes),
+        b"events=r cmd=%b user=%b" % (name.translate(_PRINTABLE), client.user.name),
+        b"redir=%d" % (-1 if client.tracking is None else client.tracking.redirect_id),
+        b"resp=%d" % client.protocol,
+        b"lib-name=%b lib-ver=%b" % (client.library_name, client.library_version),
+    ]
     if wait:
-        fields += ((b"wait", wait),)
-    return (
-        b" ".join(
-            key + b"=" + (value if isinstance(value, bytes) else str(value).encode())
-            for key, value in fields
-        )
-        + b"\n"
-    )
+        fields.append(b"wait=%b" % wait.encode())
+    return b" ".join(fields) + b"\n"
 
 
 def _flags(client: ClientConnection) -> bytes:
