@@ -27,6 +27,7 @@ from rafter_kv.data.commands.declare import (
     WRITE_FAST,
     data_commands,
 )
+from rafter_kv.data.commands.limit_errors import with_string_limit
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import reply_of_strings, text_between, whole_text
 from rafter_kv.data.growth_rules import Lengthens
@@ -242,7 +243,7 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     value = keyspace.take_text(key, now_ms)
     length = 0 if value is None else len(value)
     if length and length + len(tail) > write_limit(keyspace):
-        return STRING_TOO_LONG
+        return with_string_limit(keyspace, STRING_TOO_LONG, length + len(tail))
     return keyspace.write_part(key, value, length, tail, b"append")
 
 
@@ -288,7 +289,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not patch:
         return 0 if value is None else len(value)
     if offset + len(patch) > write_limit(keyspace):
-        return STRING_TOO_LONG
+        return with_string_limit(keyspace, STRING_TOO_LONG, offset + len(patch))
     return keyspace.write_part(key, value, offset, patch, b"setrange")
 
 

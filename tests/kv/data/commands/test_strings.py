@@ -74,8 +74,8 @@ def test_all_commands_that_grow_values_have_the_same_limit() -> None:
     keyspace = limited_to(LEVEL_3_VALUE_BYTES_MAX)
     assert LEVEL_3_VALUE_BYTES_MAX == 16 << 20
     keyspace.put(b"k", b"x" * LEVEL_3_VALUE_BYTES_MAX)
-    assert run(keyspace, b"APPEND k y") == STRING_TOO_LONG
-    assert run(keyspace, b"SETRANGE k %d y" % LEVEL_3_VALUE_BYTES_MAX) == STRING_TOO_LONG
+    for line in b"APPEND k y", b"SETRANGE k %d y" % LEVEL_3_VALUE_BYTES_MAX:
+        assert str(run(keyspace, line)).startswith(STRING_TOO_LONG)
     assert (
         run(keyspace, b"SETRANGE k %d y" % (LEVEL_3_VALUE_BYTES_MAX - 1)) == LEVEL_3_VALUE_BYTES_MAX
     )

@@ -38,7 +38,8 @@ def test_a_write_that_was_too_long_for_a_script_is_not_replayed_under_a_higher_l
     overlay, command = state.overlay(), b"SETRANGE k 17000000 x".split()
     overlay.string_bytes_max = 16 << 20
     spec = DATA_COMMANDS[command[0]]
-    assert within(overlay, lambda: overlay.execute(0, spec, command)) == STRING_TOO_LONG
+    refusal = within(overlay, lambda: overlay.execute(0, spec, command))
+    assert str(refusal).startswith(STRING_TOO_LONG)
     state.commit(overlay)
     assert state.run([b"EXISTS", b"k"]) == 0
 
