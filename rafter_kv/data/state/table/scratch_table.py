@@ -6,8 +6,15 @@ from collections.abc import Sized
 from typing import Final
 
 from rafter_kv.data.state.removed import RemovedBuckets
-from rafter_kv.data.state.table.key_table import DEADLINE_BYTES, KEEP, KEY_BYTES, KeyTable
-from rafter_kv.data.values.collection import Value
+from rafter_kv.data.state.table.key_table import (
+    DEADLINE_BYTES,
+    KEEP,
+    KEY_BYTES,
+    KeyTable,
+    Replaced,
+    as_replaced,
+)
+from rafter_kv.data.values.collection import Collection, Value
 
 SCRATCH_KEYS_MAX: Final = 2048
 """Beyond this, growing or freeing one dict would take long."""
@@ -49,7 +56,7 @@ class ScratchTable(KeyTable):
         value: Value,
         deadline_ms: int,
         may_inline: bool,  # noqa: ARG002 - overrides
-    ) -> Value | None:
+    ) -> Collection | Replaced:
         old = self._values.get(key)
         if old is not None:
             self._count(key, old, -1)
@@ -59,7 +66,7 @@ class ScratchTable(KeyTable):
         self._values[key] = value
         if deadline_ms != KEEP:
             self._set_deadline(key, deadline_ms)
-        return old
+        return as_replaced(old)
 
     def pop(self, key: bytes) -> Value | None:
         value = self._values.get(key)

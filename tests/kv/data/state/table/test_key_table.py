@@ -7,7 +7,7 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_kv.data.state.table.frozen_keys import FrozenKeys
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT, bucket_of, position_of
-from rafter_kv.data.state.table.key_table import KEEP, KeyTable
+from rafter_kv.data.state.table.key_table import KEEP, KeyTable, Replaced
 from rafter_kv.data.state.table.min_tree import MinTree
 from rafter_kv.data.state.table.pages import PAGE_BYTES_MAX
 from rafter_kv.data.state.table.records import DATA_BYTES_MAX, NEVER, encode, keys_in
@@ -50,9 +50,12 @@ class Model:
         old, old_ms = self.expected.get(key, (None, 0))
         self.view.keep(key)
         assert plain(self.table.get(key)) == old
-        is_string_record = isinstance(old, bytes) and self.table.get_object(key) is None
         replaced = self.table.put(key, value, deadline_ms, random.random() < 0.9)
-        assert plain(replaced) == (b"" if is_string_record else old)
+        if isinstance(replaced, Replaced):
+            assert replaced is (Replaced.NOTHING if old is None else Replaced.STRING)
+            assert old is None or isinstance(old, bytes)
+        else:
+            assert plain(replaced) == old
         self.expected[key] = plain(value), old_ms if deadline_ms == KEEP else deadline_ms
 
     def pop(self, key: bytes | None = None) -> None:
