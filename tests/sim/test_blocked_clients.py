@@ -374,3 +374,52 @@ def test_a_pipeline_with_blocking_commands_gets_the_replies_of_single_commands(
                 let_pass(cluster, 0.005)
         found.append([*zip(lines, map(repr, client.replies), strict=True)])
     assert found[0] == found[1]
+
+
+@pytest.mark.parametrize(
+    ("taking", "feeding"),
+    [
+        ("BRPOP {0} 0", "LPUSH {0} job"),
+        ("BRPOP {0} 0", "MULTI; SADD {{{0}}}queues a; LPUSH {0} job; EXEC"),
+        ("BZPOPMIN {{{0}}}z 0", "ZADD {{{0}}}z 1 job"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS {{{0}}}s >", "XADD {{{0}}}s * f job"),
+    ],
+)
+def test_a_push_shares_its_log_entry_with_the_pop_of_an_idle_worker(
+    cluster: Cluster, taking: str, feeding: str
+) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    Client(cluster, 1, f"XGROUP CREATE {{{key}}}s g $ MKSTREAM")
+    for workers_node, producers_node in (1, 1), (1, 2), (2, 1), (2, 2), (2, 3):
+        workers = [Client(cluster, workers_node, taking.format(key)) for _ in range(2)]
+        producer = Client(cluster, producers_node)
+        for worker in workers:
+            before = last_index(cluster, key)
+            assert not worker.replies
+            producer.ask(*feeding.format(key).split("; "))
+            assert "job" in str(worker.replies)
+            assert last_index(cluster, key) - before == 1, (workers_node, producers_node)
+
+
+def test_a_push_that_leaves_no_member_ends_no_wait(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    first, second = Client(cluster, 2, f"BRPOP {key} 0"), Client(cluster, 1, f"BRPOP {key} 0")
+    producer, push = Client(cluster, 1), f"LPUSH {key} a b"
+    producer.ask("MULTI", push, f"DEL {key}", f"SET {key} text", "EXEC")
+    assert "WRONGTYPE" in str(producer.ask(push))
+    producer.ask(f"DEL {key}")
+    assert "WRONGTYPE" in str(producer.ask(f"SET {key} text", push))
+    producer.ask(f"DEL {key}")
+    assert (first.replies, second.replies) == ([], [])
+    producer.ask(push)
+    assert (first.replies, second.replies) == ([[key.encode(), b"a"]], [[key.encode(), b"b"]])
+
+
+def test_a_push_does_not_wait_long_for_a_worker_that_hangs(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    Client(cluster, 2, f"BRPOP {key} 0")
+    producer = Client(cluster, 1)
+    pause(cluster, 2, 1.0)
+    producer.send(f"LPUSH {key} job")
+    let_pass(cluster, 0.02)
+    assert producer.replies == [1]
