@@ -5,7 +5,6 @@ The constants are part of the replicated behavior.
 
 from __future__ import annotations
 
-import bisect
 import math
 from collections.abc import Collection
 from itertools import repeat
@@ -20,6 +19,7 @@ from rafterd.objects.dict_state import PAGE_BYTES_MAX, DictState, Event, Positio
 from rafterd.objects.errors import HistoryLost, InvalidArgument
 from rafterd.objects.log_time import now
 from rafterd.objects.methods import command, new_in_release, query, timer
+from rafterd.objects.ordered import Ordered
 from rafterd.objects.shapes import Value
 
 CHECKS_MAX: Final = 1000
@@ -97,7 +97,7 @@ class DictState2(DictState):
     continued: dict[int, None] = {}
     """The revisions in the history whose commit has a further change."""
     receipts: dict[str, bytes] = {}
-    receipts_expiring: list[tuple[float, str]] = []
+    receipts_expiring: Ordered[tuple[float, str]] = Ordered()
     receipts_bytes: int = 0
 
     def upgrade(self, old: DictState) -> None:
@@ -242,9 +242,7 @@ class DictState2(DictState):
         return newest <= check.since <= self.last_revision
 
     def _keys_under(self, prefix: str) -> list[str]:
-        first = bisect.bisect_left(self.keys, prefix)
-        end = bisect.bisect_right(self.keys, prefix, first, key=lambda key: key[: len(prefix)])
-        keys, seconds = self.keys[first:end], now()
+        keys, seconds = self.keys.between(prefix, prefix, lambda key: key[: len(prefix)]), now()
         if deadlines.count_due(self.expiring):
             return [key for key in keys if self.entries[key][1] > seconds]
         return keys
@@ -274,10 +272,11 @@ class DictState2(DictState):
 
     def _record(self, key: str, value: bytes | None, *, is_expired: bool) -> None:
         oldest = self.last_revision - len(self.history)
-        super()._record(key, value, is_expired=is_expired)
+        DictState._record(self, key, value, is_expired=is_expired)  # quicker than `super`
         if value is None:
             self.written.pop(key, None)
         else:
             self.written[key] = self.last_revision
-        for revision in range(oldest, self.last_revision - len(self.history)):
-            self.continued.pop(revision, None)
+        if self.continued:
+            for revision in range(oldest, self.last_revision - len(self.history)):
+                self.continued.pop(revision, None)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import bisect
 import math
 from typing import Final, TypeAlias
 
@@ -11,6 +10,7 @@ from rafterd.objects.deadlines import Name, Seconds
 from rafterd.objects.errors import HistoryLost
 from rafterd.objects.log_time import now
 from rafterd.objects.methods import command, query, timer
+from rafterd.objects.ordered import Ordered
 from rafterd.objects.shapes import Value
 
 Event: TypeAlias = tuple[str, bytes | None, bool]
@@ -33,8 +33,8 @@ class DictState:
     """The replicated class behind `Dict`, without transactions. Its values are bytes."""
 
     entries: dict[str, tuple[bytes, float]] = {}
-    keys: list[str] = []
-    expiring: list[tuple[float, str]] = []
+    keys: Ordered[str] = Ordered()
+    expiring: Ordered[tuple[float, str]] = Ordered()
     last_revision: int = 0
     history: dict[int, Event] = {}
     history_bytes: int = 0
@@ -87,8 +87,8 @@ class DictState:
     def page(self, prefix: str, start: str) -> tuple[Position, dict[str, bytes], str | None]:
         """Return the position, some entries from `start` on, and the start of the next page."""
         found: dict[str, bytes] = {}
-        first, size = bisect.bisect_left(self.keys, max(prefix, start)), 0
-        for count, key in enumerate(self.keys[first : first + PAGE_MAX + 1]):
+        size = 0
+        for count, key in enumerate(self.keys.starting_at(max(prefix, start))):
             if not key.startswith(prefix):
                 break
             if count == PAGE_MAX or size >= PAGE_BYTES_MAX:
@@ -146,10 +146,10 @@ class DictState:
         return revision
 
     def _store(self, key: str, value: bytes, ttl: float | None, *, expirations_max: int) -> None:
-        if key in self.entries:
-            deadlines.discard(self.expiring, (self.entries[key][1], key))
-        else:
-            bisect.insort(self.keys, key)
+        if (old := self.entries.get(key)) is None:
+            self.keys.add(key)
+        elif old[1] < math.inf:
+            self.expiring.discard((old[1], key))
         self.entries[key] = value, math.inf if ttl is None else now() + ttl
         if ttl is not None:
             self._expire(expirations_max)
@@ -157,21 +157,24 @@ class DictState:
         self._record(key, value, is_expired=False)
 
     def _expire_key(self, key: str) -> None:
-        if key in self.entries and self.entries[key][1] <= now():
+        entry = self.entries.get(key)
+        if entry is not None and entry[1] < math.inf and entry[1] <= now():
             self._remove(key, is_expired=True)
 
     def _remove(self, key: str, *, is_expired: bool) -> None:
-        deadlines.discard(self.expiring, (self.entries.pop(key)[1], key))
-        deadlines.discard(self.keys, key)
+        self.expiring.discard((self.entries.pop(key)[1], key))
+        self.keys.discard(key)
         self._record(key, None, is_expired=is_expired)
 
     def _record(self, key: str, value: bytes | None, *, is_expired: bool) -> None:
-        self.last_revision += 1
-        self.history[self.last_revision] = key, value, is_expired
-        self.times[self.last_revision] = now()
-        self.history_bytes += _size(key, value)
-        while len(self.history) > HISTORY_MAX or self.history_bytes > HISTORY_BYTES_MAX:
-            oldest = self.last_revision - len(self.history)
+        history = self.history
+        revision = self.last_revision = self.last_revision + 1
+        history[revision] = key, value, is_expired
+        self.times[revision] = now()
+        size = self.history_bytes + len(key) + len(value or b"")  # quicker than `_size`
+        while len(history) > HISTORY_MAX or size > HISTORY_BYTES_MAX:
+            oldest = revision - len(history)
             del self.times[oldest]
-            key, value, _ = self.history.pop(oldest + 1)
-            self.history_bytes -= _size(key, value)
+            key, value, _ = history.pop(oldest + 1)
+            size -= len(key) + len(value or b"")
+        self.history_bytes = size

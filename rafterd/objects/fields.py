@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice
+from types import GenericAlias
 from typing import Any, Final, get_args, get_origin
 
 from rafterd.objects.copies import DICTS
 from rafterd.objects.corrections import COUNTER, DEFAULT, ZONE, Comparer, Correction, corrected
 from rafterd.objects.misfits import text_of
+from rafterd.objects.ordered import Ordered
 from rafterd.objects.shapes import CODING_ERRORS, Shape, canonical, encode
 
 PART_BYTES: Final = 128 << 10
@@ -17,9 +19,15 @@ PART_ITEMS_MAX: Final = 512
 
 
 class Field:
-    """An attribute with its annotation. Dicts are never sorted, since their order is state."""
+    """An attribute with its annotation. Dicts are never sorted, since their order is state.
+
+    An `Ordered` is stored as the list of its items.
+    """
 
     def __init__(self, annotation: Any, where: str) -> None:
+        self._is_ordered = get_origin(annotation) is Ordered
+        if self._is_ordered:
+            annotation = GenericAlias(list, get_args(annotation))
         self.shape = Shape(annotation, where)
         if self.shape.has_models:
             raise TypeError(
@@ -40,6 +48,8 @@ class Field:
         With `keeps_kinds`, time zones, counters and default dicts stay as they are. With
         `is_lenient`, no `__post_init__` refuses it.
         """
+        if self._is_ordered:
+            return value.copy()
         try:
             decoded = (self.shape.read if is_lenient else self.shape.decode)(encode(value))
         except CODING_ERRORS as error:
@@ -56,7 +66,7 @@ class Field:
         Each part is decoded once, since a snapshot that cannot be restored must not replace the
         log. Without a `comparer`, it only has to equal the original.
         """
-        cls = type(value)
+        cls = list if self._is_ordered else type(value)
         is_dict = self._container is dict and cls in DICTS and comparer is not None
         if self._container not in (None, cls) and not is_dict:
             raise self._mismatch(f"it is a {cls.__name__}")
@@ -74,7 +84,9 @@ class Field:
 
     def encoded(self, value: Any) -> Iterator[tuple[Any, bytes]]:
         """Divide a value, and yield each part with its encoding. Raises CODING_ERRORS."""
-        cls = type(value)
+        if self._is_ordered and not value:
+            value = []
+        cls: Any = list if self._is_ordered else type(value)
         if self._container is not (dict if cls in DICTS else cls) or not value:
             yield value, encode(value)
             return
@@ -92,9 +104,9 @@ class Field:
         """Return `value`, which is None at first, with the next of its `parts`."""
         part = corrected(self.shape.read(packed), correction, shared)
         if value is None:
-            return part
-        if isinstance(value, list):
-            value += part
+            return Ordered(part) if self._is_ordered else part
+        if isinstance(value, list | Ordered):
+            value.extend(part)
         else:
             (dict if isinstance(value, dict) else set).update(value, part)
         return value

@@ -17,6 +17,7 @@ from msgspec import Meta
 
 import rafterd.objects.deadlines as deadlines
 from rafterd.objects.log_time import now, signal
+from rafterd.objects.ordered import Ordered
 
 Waiter: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=64)]
 
@@ -50,7 +51,7 @@ class Lines:
     def leave(self, name: str, waiter: bytes) -> None:
         """Give up a place, if there is one."""
         if waiter in (line := self.waiting.get(name, {})):
-            deadlines.discard(self.expiring, (line.pop(waiter), (name, waiter)))
+            Ordered.around(self.expiring).discard((line.pop(waiter), (name, waiter)))
             if not line:
                 del self.waiting[name]
 
@@ -67,7 +68,7 @@ class Lines:
 
     def expire(self) -> None:
         """Remove the waiters that have not come, and call the others of their lines."""
-        due = deadlines.take_due(self.expiring)
+        due = deadlines.take_due(Ordered.around(self.expiring))
         for name, waiter in due:
             self.leave(name, waiter)
             signal(waiter)
@@ -83,6 +84,6 @@ class Lines:
     def _keep_until(self, name: str, waiter: bytes, seconds: float) -> None:
         line = self.waiting.setdefault(name, {})
         if waiter in line:
-            deadlines.discard(self.expiring, (line[waiter], (name, waiter)))
+            Ordered.around(self.expiring).discard((line[waiter], (name, waiter)))
         line[waiter] = seconds
-        deadlines.add(self.expiring, seconds, (name, waiter))
+        deadlines.add(Ordered.around(self.expiring), seconds, (name, waiter))

@@ -18,6 +18,7 @@ from rafterd.objects.link import RETRY_SECONDS, Awaited, Blocking, Link, finish
 from rafterd.objects.log_time import now
 from rafterd.objects.machine import replicated
 from rafterd.objects.methods import Method, command, query, signalled, timer
+from rafterd.objects.ordered import Ordered
 from rafterd.objects.waiting import Turn
 
 TRUSTED_SHARE: Final = 0.98
@@ -29,7 +30,7 @@ class LocksState:
 
     held: dict[str, tuple[int, bytes, float]] = {}
     """By name: the token, the owner and the deadline."""
-    expiring: list[tuple[float, str]] = []
+    expiring: Ordered[tuple[float, str]] = Ordered()
     last_token: int = 0
     _lines: Lines = Lines()
     __rafter_later__ = ("_lines",)
@@ -77,7 +78,7 @@ class LocksState:
         """End a lease, and return whether it was still held."""
         if self.holder(name) != token:
             return False
-        deadlines.discard(self.expiring, (self.held.pop(name)[2], name))
+        self.expiring.discard((self.held.pop(name)[2], name))
         self._lines.call(name, 1)
         return True
 
@@ -113,7 +114,7 @@ class LocksState:
 
     def _hold(self, name: str, token: int, owner: bytes, deadline: float) -> None:
         if name in self.held:
-            deadlines.discard(self.expiring, (self.held[name][2], name))
+            self.expiring.discard((self.held[name][2], name))
         self.held[name] = token, owner, deadline
         deadlines.add(self.expiring, deadline, name)
 

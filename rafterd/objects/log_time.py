@@ -38,7 +38,7 @@ def now() -> float:
 
     It is in seconds since the epoch, equal on all replicas, and never decreases.
     """
-    return _clock().now
+    return (CLOCK.get(None) or _clock()).now
 
 
 def wake_at(seconds: float) -> None:

@@ -118,6 +118,11 @@ def _outcome(reply: Reply) -> int:
     return RETURNED if reply[0] == UNSENDABLE else reply[0]
 
 
+def _saved(state: object, version: Version | None) -> list[tuple[str, Field, Any]]:
+    fields = version.fields if version else {}
+    return [(name, field, field.save(getattr(state, name))) for name, field in fields.items()]
+
+
 def _repeat(state: object, outcome: int, method: Method[..., Any], *call: Any) -> None:
     """Run a command again for an undo. Raises ResultChanged."""
     if _outcome(method.run(state, *call)) != outcome:
@@ -174,7 +179,11 @@ class ObjectMachine:
             if zones and terms.rules is None:
                 replies.append(NOT_A_CALL)
             elif key in terms.enabled:
-                replies.append((yield from self._call(key, arguments, zones)))
+                method = self._use(key)
+                if self._journal is None:
+                    replies.append(self._call_without_journal(method, arguments, zones))
+                else:
+                    replies.append((yield from self._call(self._journal, method, arguments, zones)))
             elif request == RELEASE and terms.is_verified:
                 terms.release()
                 replies.append(_DONE)
@@ -197,21 +206,25 @@ class ObjectMachine:
         finally:
             CLOCK.reset(token)
 
-    def _call(self, key: str, arguments: msgspec.Raw, zones: bytes) -> Steps[Reply]:
-        """Run an enabled command. Add it to the journal, or undo it if it has raised."""
-        terms, journal = self._terms, self._journal
+    def _use(self, key: str) -> Method[..., Any]:
+        """Return an enabled command, and record that it was called."""
+        terms = self._terms
         if key not in terms.used:
             terms.use(key)
         assert terms.active is not None, "the command is enabled"
         method = terms.active.command(key)
         assert method is not None, "`use` has checked that"
-        if journal is None:
-            return self._call_without_journal(terms.active, method, arguments, zones)
+        return method
+
+    def _call(
+        self, journal: Journal, method: Method[..., Any], arguments: msgspec.Raw, zones: bytes
+    ) -> Steps[Reply]:
+        """Run a command. Add it to the journal, or undo it if it has raised."""
         if not journal.is_ready:
             yield from journal.prepare()
         self._progress.calls += 1
         alarm, began = self._clock.alarm, perf_counter()
-        call = arguments, zones, terms.is_verified
+        call = arguments, zones, self._terms.is_verified
         try:
             reply: Reply = self._run(method.run, self.state, *call)
         except BaseException as error:
@@ -244,16 +257,19 @@ class ObjectMachine:
             progress.outcomes = xxh3_64_intdigest(b"=%d" % outcome, progress.outcomes)
 
     def _call_without_journal(
-        self, active: Version, method: Method[..., Any], arguments: msgspec.Raw, zones: bytes
+        self, method: Method[..., Any], arguments: msgspec.Raw, zones: bytes
     ) -> Reply:
         state, alarm = self.state, self._clock.alarm
-        fields = active.fields if method.rolls_back else {}
-        saved = {name: field.save(getattr(state, name)) for name, field in fields.items()}
-        reply: Reply = self._run(method.run, state, arguments, zones, False)
-        if reply[0] == RAISED and method.rolls_back:
+        saved = _saved(state, self._terms.active) if method.rolls_back else None
+        token = CLOCK.set(self._clock)  # quicker than `_run`
+        try:
+            reply = method.run(state, arguments, zones, False)
+        finally:
+            CLOCK.reset(token)
+        if saved is not None and reply[0] == RAISED:
             self._clock.alarm = alarm
-            for name, field in fields.items():
-                setattr(state, name, field.load(saved[name]))
+            for name, field, value in saved:
+                setattr(state, name, field.load(value))
         return reply
 
     def _undo(self, journal: Journal, alarm: float) -> Steps[None]:

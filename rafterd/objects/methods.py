@@ -22,7 +22,6 @@ from typing import (
     Self,
     TypeAlias,
     TypeVar,
-    cast,
     overload,
 )
 
@@ -163,21 +162,21 @@ class Method(Generic[P, R]):
     def decode(self, reply: Any) -> R:
         """Return the value in the group's reply to `encode`, or raise its exception."""
         match reply:
-            case [int(status), bytes(payload), *rest]:
-                pass
+            case [status, payload, *rest] if isinstance(status, int) and isinstance(payload, bytes):
+                pass  # class patterns would take three times as long
             case _:
                 raise GroupError(f"{self.name}: the group's machine is not a replicated class")
         if status == RETURNED:
             try:
-                value = self._shapes[2].read(payload)
+                value: R = self._shapes[2].read(payload)
                 if rest and isinstance(rest[-1], bytes):
                     value = corrected(value, msgspec.msgpack.decode(rest[-1]))
-                return cast("R", value)
             except CODING_ERRORS as error:
                 raise GroupError(
                     f"{self.name} was executed, but its result does not match its annotation: "
                     f"{text_of(error)}"
                 ) from None
+            return value
         if status == RAISED:
             raise error_in(payload, self.raises, self.name)
         kind = {INVALID: InvalidArgument, UNSUPPORTED: Unsupported}.get(status, GroupError)

@@ -37,7 +37,7 @@ def test_keys_expire_by_the_log_and_every_expiration_is_a_change():
     events = [*call(DictState.changes, "k", count + 1)[1].values()]
     assert sum(is_expired for _, _, is_expired in events) == count - 1
     assert [each[1] for each in events if each[0] == last] == [None, b"again"]
-    assert call.machine.state.keys == ["k0000", last]
+    assert [*call.machine.state.keys] == ["k0000", last]
 
 
 def test_a_watch_behind_the_history_is_told(monkeypatch):
