@@ -10,7 +10,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar, cast
 
-from rafterd.library.api.calls import in_time, result_before
+from rafter_storage.portable import MSG_NOSIGNAL
+from rafterd.library.api.calls import result_before
 from rafterd.library.api.config import check_group
 from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted
 from rafterd.library.api.group import check_command
@@ -84,10 +85,11 @@ class AsyncNodeClient(Connections):
         self, returns: type[T], name: str, group: RemoteGroup | None, /, **arguments: object
     ) -> T:
         sending = Sending(self, name, group, arguments)
-        async with in_time(
-            sending.left_seconds, NotExecuted("no answer in time: too many calls wait")
-        ):
-            await self._turns.acquire()
+        try:
+            async with asyncio.timeout(sending.left_seconds if self._turns.locked() else None):
+                await self._turns.acquire()
+        except TimeoutError:
+            raise NotExecuted("no answer in time: too many calls wait") from None
         try:
             return sending.result(await self._exchange(sending), returns)
         finally:
@@ -125,20 +127,22 @@ class AsyncNodeClient(Connections):
     async def _exchange(self, sending: Sending) -> list[Any]:
         connection = await self._send(sending)
         with sending.receiving(connection):
-            async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
-                return await _receive(connection)
+            return await _receive(connection, sending.left_seconds + GRACE_SECONDS)
 
     async def _send(self, sending: Sending) -> socket.socket:
         """Send a request, and return its connection. An incomplete one is never executed."""
         while True:
             connection, is_new = sending.connection()
             try:
-                connection.setblocking(False)
-                async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
-                    if is_new:
-                        self._connect(connection)
-                        self._greeted(await _receive(connection))
-                    await asyncio.get_running_loop().sock_sendall(connection, sending.frame())
+                if is_new:
+                    connection.setblocking(False)
+                    self._connect(connection)
+                    self._greeted(await _receive(connection, sending.left_seconds + GRACE_SECONDS))
+                # The node has read all earlier requests, so the connection has room for a start.
+                request = sending.frame()
+                if rest := memoryview(request)[connection.send(request, MSG_NOSIGNAL) :]:
+                    async with asyncio.timeout(sending.left_seconds + GRACE_SECONDS):
+                        await asyncio.get_running_loop().sock_sendall(connection, rest)
             except BaseException as error:  # noqa: BLE001 - it is raised again unless it passes
                 await asyncio.sleep(sending.pause_after(error, connection, is_new))
             else:
@@ -242,8 +246,35 @@ async def _wait_deposed(connection: socket.socket) -> None:
         await _receive(connection)
 
 
-async def _receive(connection: socket.socket) -> list[Any]:
-    data, loop = bytearray(), asyncio.get_running_loop()
-    while (reply := reply_in(data, await loop.sock_recv(connection, RECEIVE_BYTES))) is None:
-        pass
-    return reply
+async def _receive(connection: socket.socket, seconds: float | None = None) -> list[Any]:
+    """Return the next reply. Raises OSError, which is a TimeoutError after `seconds`.
+
+    `sock_recv` within `asyncio.timeout` would cost twice as much.
+    """
+    data, loop, descriptor = bytearray(), asyncio.get_running_loop(), connection.fileno()
+    arrival: asyncio.Future[list[Any] | Exception] = loop.create_future()
+
+    def end(outcome: list[Any] | Exception) -> None:
+        if not arrival.done():
+            arrival.set_result(outcome)
+
+    def read() -> None:
+        try:
+            if reply := reply_in(data, connection.recv(RECEIVE_BYTES)):
+                end(reply)
+        except BlockingIOError:
+            pass
+        except Exception as error:  # noqa: BLE001 - the caller gets it
+            end(error)
+
+    loop.add_reader(descriptor, read)
+    timer = None if seconds is None else loop.call_later(seconds, end, TimeoutError())
+    try:
+        outcome = await arrival
+    finally:
+        loop.remove_reader(descriptor)
+        if timer is not None:
+            timer.cancel()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
