@@ -53,8 +53,9 @@ class NodeConfig:
     Nodes detect a failed leader after 12 to 24 `tick_seconds`. A group takes a snapshot and
     compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
     `pending_bytes`; further calls wait for space. All groups together keep about `cache_bytes` of
-    recent log entries in memory. Their log grows by preallocated files of `segment_bytes`.
-    Deleted data leaves the log and the snapshots within `purge_seconds`, unless that is 0.
+    recent log entries in memory, and idle ones none. Their log grows by preallocated files of
+    `segment_bytes`. Deleted data leaves the log and the snapshots within `purge_seconds`, unless
+    that is 0.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.

@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_transfer import export_snapshot
-from rafterd.library.api.calls import ByteBudget, Call, in_time
+from rafterd.library.api.calls import in_time
 from rafterd.library.api.certificate_watch import CertificateWatch
 from rafterd.library.api.config import NodeConfig, check_group, check_node_id, initial_members
 from rafterd.library.api.errors import (
@@ -26,6 +26,7 @@ from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
 from rafterd.library.api.machine import MakeMachine
 from rafterd.library.api.operations import Operations
+from rafterd.library.api.pending import ByteBudget, Call
 from rafterd.library.api.repairs import Repairs
 from rafterd.library.api.replicas import Opening
 from rafterd.library.api.runtime import Runtime
@@ -420,7 +421,7 @@ class Node:
         replicas = runtime.host.engine.replicas.values()
         found["groups"] = len(replicas)
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
-        found["calls_waiting"] = len(runtime.calls)
+        found["calls_waiting"] = len(runtime.calls.awaited_groups())
         found["undeclared_exceptions_total"] = runtime.errors_total
         found["upgrade_held"] = int(self.config.hold_upgrade)
         if expiry := self._certificates.expiry:

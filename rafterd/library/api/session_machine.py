@@ -271,7 +271,12 @@ class SessionMachine(ServedMachine):
                 f"{self._index}",
             )
         for (kept, position), result in zip(places, results, strict=True):
-            kept[position] = _packed_result(result)
+            try:
+                kept[position] = pack_value(result)
+            except ValueRefused as error:
+                kept[position] = (
+                    f"{FAILED} the command was executed, but its result cannot be sent: {error}"
+                )
         if self.verifier is not None:
             with self._guarded():
                 self.verifier.applied(self._index, self._timestamp_ms, self.observer.error_index)
@@ -548,14 +553,6 @@ class SessionMachine(ServedMachine):
 def _reason(error: BaseException) -> str:
     """Return an exception of the user's machine as text that can be sent."""
     return repr(error)[:REASON_LENGTH_MAX].encode(errors="backslashreplace").decode()
-
-
-def _packed_result(result: object) -> bytes | str:
-    """Return a command's encoded result, for the program that proposed it."""
-    try:
-        return pack_value(result)
-    except ValueRefused as error:
-        return f"{FAILED} the command was executed, but its result cannot be sent: {error}"
 
 
 def _with_length(header: bytes) -> bytes:

@@ -21,9 +21,10 @@ from rafter_transport.registry import Registry
 from rafterd.counters import Counter
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.multiraft.admin import AdminLinks, AdminMessage, Handlers
+from rafterd.multiraft.heap import malloc_trim
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
-from rafterd.shard.memory.interpreter import MAPPED_BYTES_MIN, malloc_trim
+from rafterd.shard.memory.interpreter import MAPPED_BYTES_MIN
 
 COPIES: Final = 2.25
 """What a replica allocates for each byte of a write: the entry, the value and buffers."""

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from rafter_transport.exchanger import Exchanger
 from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
 from rafterd.counters import Counter, PeerCounter
+from rafterd.multiraft.heap import HeapTrimmer
 from rafterd.multiraft.shared import SharedState
 from rafterd.resident_memory import PageSharing
-from rafterd.shard.memory.interpreter import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 

@@ -18,9 +18,9 @@ from typing import Final
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.replica import Replica
+from rafterd.multiraft.heap import malloc_trim
 from rafterd.shard.memory.defragmenter import Defragmenter
 from rafterd.shard.memory.free_pools import FreePools
-from rafterd.shard.memory.interpreter import malloc_trim
 from rafterd.shard.memory.process_metrics import ProcessMetrics
 
 GROWTH_BYTES: Final = 8 << 20

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import Any
 
 import pytest
 
-from rafterd.library.api.calls import ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.pending import TIMED_OUT, ByteBudget, Call, PendingCalls, value_of
 from rafterd.library.api.values import pack_value
 from rafterd.multiraft.routing import router
+from tests.daemon.testing.kit import Bench
 
 
 @pytest.mark.parametrize(
@@ -81,3 +83,20 @@ def test_a_call_above_the_whole_budget_is_admitted_alone() -> None:
         await small
 
     asyncio.run(main())
+
+
+def test_each_call_times_out_at_its_own_time_unless_it_has_ended() -> None:
+    bench = Bench()
+    loop, pending = bench.near, PendingCalls(bench.near)
+    ends = [3.0, math.inf, 1.0, 2.0, 1.0, 0.5, 0.7]
+    calls = [Call(loop.create_future(), 0, ByteBudget(0), 0.0, loop.time() + end) for end in ends]
+    for group, call in enumerate(calls):
+        pending.add(call, group)
+    calls[5].complete()
+    calls[6].future.cancel()
+    for seconds, waiting in (0.99, {0, 1, 2, 3, 4}), (0.02, {0, 1, 3}), (1, {0, 1}), (1, {1}):
+        bench.run(seconds)
+        assert {*pending.awaited_groups()} == waiting
+    calls[0].complete()
+    assert [calls[at].future.result() for at in (0, 2, 5)] == [TIMED_OUT, TIMED_OUT, None]
+    assert not bench.errors

@@ -26,7 +26,7 @@ from rafterd import (
     read_export,
     recover_groups,
 )
-from rafterd.library.api.calls import ByteBudget, Call
+from rafterd.library.api.pending import ByteBudget, Call
 from rafterd.library.api.session_machine import COMMAND
 from rafterd.library.catalog.records import (
     Catalog,

@@ -44,3 +44,14 @@ def nested(depth: int) -> list[Any]:
 def test_unencodable_values_are_refused_by_name(value: Any, reason: str) -> None:
     with pytest.raises(ValueRefused, match=reason):
         pack_value(value)
+
+
+def test_a_value_has_no_part_of_one_that_was_refused_or_is_packed_meanwhile() -> None:
+    class Nested(dict[str, Any]):
+        def items(self) -> Any:
+            return [("inner", pack_value("x"))]
+
+    with pytest.raises(ValueRefused):
+        pack_value(["before", {1}])
+    assert unpack_value(pack_value([1])) == [1]
+    assert unpack_value(pack_value([2, Nested(inner=None)])) == [2, {"inner": b"\xa1x"}]

@@ -8,7 +8,8 @@ import pytest
 
 _PROGRAM = """
 import itertools, mmap
-from rafterd.shard.memory.interpreter import HeapTrimmer, prepare_process
+from rafterd.multiraft.heap import HeapTrimmer
+from rafterd.shard.memory.interpreter import prepare_process
 
 def resident_bytes():
     with open("/proc/self/statm") as file:
