@@ -16,6 +16,7 @@ from rafterd.library.api.config import check_group
 from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted
 from rafterd.library.api.group import check_command
 from rafterd.library.api.machine import Result
+from rafterd.library.api.pending import ByteBudget
 from rafterd.library.api.shared_waits import SharedWaits
 from rafterd.library.api.socket_calls import (
     GRACE_SECONDS,
@@ -45,7 +46,7 @@ class AsyncNodeClient(Connections):
 
     def __init__(self, path: Path | str) -> None:
         super().__init__(path, CALLS_MAX)
-        self._turns = asyncio.Semaphore(CALLS_MAX)
+        self._turns = ByteBudget(CALLS_MAX)  # each call counts as one
         self._separate_waits = 0
         self._shared = SharedWaits(self._share)
 
@@ -85,15 +86,16 @@ class AsyncNodeClient(Connections):
         self, returns: type[T], name: str, group: RemoteGroup | None, /, **arguments: object
     ) -> T:
         sending = Sending(self, name, group, arguments)
-        try:
-            async with asyncio.timeout(sending.left_seconds if self._turns.locked() else None):
-                await self._turns.acquire()
-        except TimeoutError:
-            raise NotExecuted("no answer in time: too many calls wait") from None
+        if not self._turns.take_now(1):
+            try:
+                async with asyncio.timeout(sending.left_seconds):
+                    await self._turns.take(1)
+            except TimeoutError:
+                raise NotExecuted("no answer in time: too many calls wait") from None
         try:
             return sending.result(await self._exchange(sending), returns)
         finally:
-            self._turns.release()
+            self._turns.give_back(1)
 
     async def _wait(self, sending: Sending) -> Any:  # noqa: ANN401 - a value of any kind
         """Make a call that may take long, without a turn. For its errors, see `must_poll`."""
