@@ -8,6 +8,8 @@ exception is a bug and stops the shard.
 from collections.abc import Iterator
 from typing import Final
 
+from mypy_extensions import i64
+
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
@@ -22,6 +24,7 @@ INTEGER_MIN: Final = -(1 << 63)
 
 _NATIVE_END: Final = 1 << 61
 _LENGTH_MAX: Final = 20
+_NATIVE_DIGITS_MAX: Final = 18
 _TEXT_COUNT: Final = 1024
 _TEXTS: Final = [b"%d" % value for value in range(_TEXT_COUNT)]
 _MINUS: Final = 45
@@ -45,21 +48,25 @@ def parse_integer(text: bytes) -> int | None:
 
     No sign "+", no leading zeros, no spaces, no "-0" (Redis's string2ll).
     """
-    length = len(text)
+    length: i64 = len(text)
     if not 0 < length <= _LENGTH_MAX:
         return None
-    first = 1 if length > 1 and text[0] == _MINUS else 0
+    first: i64 = 1 if length > 1 and text[0] == _MINUS else 0
     if length > 1 and text[first] == _ZERO:
         return None
-    value = 0
-    for at in range(first, length):
-        digit = text[at] - _ZERO
+    value: i64 = 0
+    at = first
+    while at < length:
+        digit: i64 = text[at] - _ZERO
         if not 0 <= digit <= 9:
             return None
-        value = (value << 3) + (value << 1) + digit  # mypyc multiplies only small numbers natively
-    if first:
-        value = -value
-    return value if is_int64(value) else None
+        if length <= _NATIVE_DIGITS_MAX:
+            value = 10 * value + digit
+        at += 1
+    if length <= _NATIVE_DIGITS_MAX:
+        return int(-value if first else value)
+    whole = int(text)
+    return whole if is_int64(whole) else None
 
 
 def require_integer(text: bytes, error: str = NOT_AN_INTEGER) -> int:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sized
 from typing import TypeAlias
 
 from rafter_kv.data.values.entry_chunk import EntryChunk, has_names
-from rafter_kv.data.values.id_table import ID_MAX
+from rafter_kv.data.values.id_table import ID_MAX, ZERO_ID, SplitId, split_id
 from rafter_kv.data.values.relocation import Relocation, fill_free_lists, relocated_number
 
 Entries: TypeAlias = tuple[list[int], list[list[bytes]]]
@@ -24,9 +24,9 @@ class EntryTable:
         "_bases",
         "_count",
         "_generation",
+        "_last",
         "chunk_bytes_max",
         "chunks",
-        "last_id",
         "memory_bytes",
         "size_bytes",
     )
@@ -34,8 +34,7 @@ class EntryTable:
     def __init__(self, generation: int = 0) -> None:
         self.chunks: list[EntryChunk] = []
         """In their order, and none empty. For reading."""
-        self.last_id = 0
-        """The highest ID, 0 if there is none."""
+        self._last = ZERO_ID
         self.size_bytes = self.memory_bytes = 0
         self.chunk_bytes_max = 0
         """No chunk, and so no entry, has a higher nominal size. It differs between replicas."""
@@ -51,6 +50,11 @@ class EntryTable:
     def first_id(self) -> int:
         """The lowest ID, 0 if there is none."""
         return self.chunks[0].id_at(0) if self._count else 0
+
+    @property
+    def last_id(self) -> int:
+        """The highest ID, 0 if there is none."""
+        return self._last.whole
 
     def items(self) -> Iterator[tuple[int, list[bytes]]]:
         """Iterate over IDs and fields in their order. The table must not change meanwhile."""
@@ -127,14 +131,14 @@ class EntryTable:
         chunk = self.chunks[number]
         return chunk if chunk.index_of(first) < len(chunk) else self.chunks[number + 1]
 
-    def append(self, entry_id: int, fields: list[bytes]) -> None:
+    def append(self, entry_id: SplitId, fields: list[bytes]) -> None:
         """Add an entry above all others."""
         if not self._count or self.chunks[-1].is_full:
-            self.begin_chunk(entry_id, fields)
+            self.begin_chunk(entry_id.whole, fields)
         chunk = self._take(len(self.chunks) - 1)
         chunk.append(entry_id, fields)
         self._count_in(chunk)
-        self.last_id = entry_id
+        self._last = entry_id
 
     def pop(self, entry_id: int) -> bool:
         """Delete an entry; return whether it existed."""
@@ -150,7 +154,7 @@ class EntryTable:
         else:
             del self.chunks[number], self._bases[number]
         if entry_id == self.last_id:
-            self.last_id = self.chunks[-1].id_at(-1) if self._count else 0
+            self._last = split_id(self.chunks[-1].id_at(-1)) if self._count else ZERO_ID
         return True
 
     def trim(self, keep: int, below: int, limit: int, is_exact: bool) -> list[Sized]:
@@ -180,7 +184,7 @@ class EntryTable:
                 chunk.delete(0, end)
                 self._count_in(chunk)
         if not self._count:
-            self.last_id = 0
+            self._last = ZERO_ID
         return parts
 
     def fork(self, generation: int) -> EntryTable:
@@ -190,7 +194,7 @@ class EntryTable:
         """
         other = EntryTable(generation)
         other.chunks, other._bases = self.chunks.copy(), self._bases.copy()
-        other._count, other.last_id = self._count, self.last_id
+        other._count, other._last = self._count, self._last
         other.size_bytes, other.memory_bytes = self.size_bytes, self.memory_bytes
         other.chunk_bytes_max = self.chunk_bytes_max
         return other
@@ -219,12 +223,13 @@ class EntryTable:
         if removed < 0 and not self._count:
             raise ValueError(f"the ID {entry_id} is in no chunk")
         if removed < 0:
-            self.append(entry_id, fields)
+            self.append(split_id(entry_id), fields)
             return
         chunk = self.begin_chunk(entry_id, fields)
         self._count_out(chunk)
-        chunk.append(entry_id, fields)
-        chunk.removed, chunk.popped_id, self.last_id = removed, popped_id, entry_id
+        self._last = split_id(entry_id)
+        chunk.append(self._last, fields)
+        chunk.removed, chunk.popped_id = removed, popped_id
         self._count_in(chunk)
 
     def restore_chunk(self, chunk: EntryChunk) -> None:
@@ -232,11 +237,11 @@ class EntryTable:
         if chunk.base_id <= self.last_id:
             raise ValueError(f"the ID {chunk.base_id} is out of order")
         self._add(chunk)
-        self.last_id = chunk.id_at(-1)
+        self._last = split_id(chunk.id_at(-1))
 
     def relocating(self) -> Relocation:
         """Move the chunks of a new fork in memory."""
-        self.last_id, number = relocated_number(self.last_id), 0
+        self._last, number = split_id(self.last_id), 0
         while number < len(self.chunks):
             chunk = self._take(number)
             self._count_in(chunk)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
-from typing import Any, Final
+from typing import Any, Final, final
 
 from rafter_kv.data.values.relocation import Replaced
 from rafter_kv.data.values.untracked import untracked
@@ -24,6 +24,37 @@ ID_MAX: Final = (1 << (2 * SEQUENCE_BITS)) - 1
 
 _TRACKED_MAX: Final = 8
 """Shorter chunks are left to the garbage collector: most are emptied soon."""
+
+
+@final
+class SplitId:
+    """An ID in halves, which compiled code handles natively. It never changes."""
+
+    __slots__ = ("_whole", "ms", "sequence")
+
+    def __init__(self, ms: int, sequence: int) -> None:
+        self.ms = ms
+        self.sequence = sequence
+        self._whole = -1
+
+    @property
+    def whole(self) -> int:
+        """The ID as one integer. Each operation on that costs hundreds of instructions."""
+        if self._whole == -1:
+            self._whole = (self.ms << SEQUENCE_BITS) | self.sequence
+        return self._whole
+
+    def is_above(self, other: SplitId) -> bool:
+        """Return whether it comes after another ID."""
+        return self.ms > other.ms or (self.ms == other.ms and self.sequence > other.sequence)
+
+
+def split_id(entry_id: int) -> SplitId:
+    """Return an ID in halves."""
+    return SplitId(entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX)
+
+
+ZERO_ID: Final = SplitId(0, 0)
 
 
 class Chunk:

@@ -40,9 +40,16 @@ from rafter_kv.data.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.data.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
 from rafter_kv.data.values.entry_chunk import EntryChunk, pack_fields, unpack_fields
 from rafter_kv.data.values.entry_table import EntryTable
-from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
+from rafter_kv.data.values.id_table import (
+    ID_MAX,
+    SEQUENCE_BITS,
+    SEQUENCE_MAX,
+    ZERO_ID,
+    SplitId,
+    split_id,
+)
 from rafter_kv.data.values.producers import Producers
-from rafter_kv.data.values.relocation import Relocation, Replaced, fill_free_lists, relocated_number
+from rafter_kv.data.values.relocation import Relocation, Replaced, fill_free_lists
 from rafter_kv.data.values.table import Table
 
 EMPTY_BYTES: Final = 900
@@ -77,7 +84,7 @@ class Stream(Collection):
         "added_count",
         "entries",
         "groups",
-        "last_id",
+        "last",
         "max_deleted_id",
         "producers",
     )
@@ -86,7 +93,7 @@ class Stream(Collection):
         super().__init__()
         self.entries = EntryTable()
         self.groups = Table()
-        self.last_id = 0
+        self.last = ZERO_ID
         """The last assigned ID, even if its entry was deleted."""
         self.max_deleted_id = 0
         """The highest deleted ID, ignoring trimming."""
@@ -103,6 +110,15 @@ class Stream(Collection):
 
     def __len__(self) -> int:
         return len(self.entries)
+
+    @property
+    def last_id(self) -> int:
+        """`last` as one integer."""
+        return self.last.whole
+
+    @last_id.setter
+    def last_id(self, entry_id: int) -> None:
+        self.last = split_id(entry_id)
 
     @property
     def is_to_stay(self) -> bool:
@@ -134,11 +150,16 @@ class Stream(Collection):
 
     def append(self, entry_id: int, fields: Sequence[bytes]) -> None:
         """Add an entry above `last_id`; `fields` has names and values in turn."""
-        assert entry_id > self.last_id, "IDs grow"
-        if entry_id <= self._skipped_id:  # after XSETID, a pending entry may exist again
+        self.append_split(split_id(entry_id), as_list(fields))
+
+    def append_split(self, entry_id: SplitId, fields: list[bytes]) -> None:
+        """Like `append`, for an ID in halves."""
+        assert entry_id.is_above(self.last), "IDs grow"
+        # After XSETID, a pending entry may exist again.
+        if self._skipped_id != -1 and entry_id.whole <= self._skipped_id:
             self._drop_queues()
-        self.entries.append(entry_id, as_list(fields))
-        self.last_id = entry_id
+        self.entries.append(entry_id, fields)
+        self.last = entry_id
         self.added_count += 1
 
     def remove(self, entry_id: int) -> bool:
@@ -262,7 +283,7 @@ class Stream(Collection):
         other._generation = self._generation + 1
         other.entries = self.entries.fork(other._generation)
         other.groups = self.groups.fork()
-        other.last_id = self.last_id
+        other.last = self.last
         other.max_deleted_id = self.max_deleted_id
         other.added_count = self.added_count
         if self.producers is not None:
@@ -432,7 +453,7 @@ class Stream(Collection):
     def relocating(self) -> Relocation:
         """See `Collection`. Only a new fork moves completely."""
         replaced = Replaced()
-        self.last_id, self.groups = relocated_number(self.last_id), self.groups.relocated()
+        self.last, self.groups = split_id(self.last_id), self.groups.relocated()
         yield from self.entries.relocating()
         for name in self.groups.scanning():
             group = self.own_group(name)

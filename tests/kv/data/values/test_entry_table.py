@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 
 from rafter_kv.data.values.entry_chunk import CHUNK_ENTRIES_MAX, pack_fields
 from rafter_kv.data.values.entry_table import EntryTable
-from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS
+from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, split_id
 from rafter_kv.data.values.stream import Stream
 
 
 def filled(count: int) -> EntryTable:
     table = EntryTable()
     for number in range(1, count + 1):
-        table.append(number, [b"f", b"%d" % number])
+        table.append(split_id(number), [b"f", b"%d" % number])
     return table
 
 
@@ -100,13 +100,13 @@ def test_a_fork_shares_all_chunks_that_do_not_change() -> None:
     table = filled(2050)
     fork = table.fork(1)
     fork.pop(1000)
-    fork.append(2051, [b"f", b""])
+    fork.append(split_id(2051), [b"f", b""])
     assert len({*fork.chunks} - {*table.chunks}) == 2
 
 
 def test_deleting_a_long_entry_frees_it() -> None:
     table = filled(3)
-    table.append(4, [b"f", bytes(100_000)])
+    table.append(split_id(4), [b"f", bytes(100_000)])
     table.pop(4)
     assert table.memory_bytes < 1000
 
