@@ -49,6 +49,14 @@ def test_a_request_of_the_other_kind_is_refused(text: str, is_write: bool) -> No
         check_commands(batch(text), is_write)
 
 
+@pytest.mark.parametrize("last", ["SET a", "GET a b", "@1 SET a", "NONE a b"])
+def test_a_repeated_form_does_not_hide_a_malformed_command(last: str) -> None:
+    check_commands(batch("SET a b, SET c d, @1 SET e f"), True)
+    for first in ("SET a b, SET c d", "@1 INCR a, @1 INCR b"):
+        with pytest.raises(BatchError):
+            check_commands(batch(f"{first}, {last}"), True)
+
+
 def test_a_script_is_recognized_in_any_database_and_not_by_a_key() -> None:
     assert has_scripts(batch("GET a, @15 #RUN u EVAL x 0"))
     assert not has_scripts(batch("GET #RUN, @1 GET #RUN, DBSIZE"))
