@@ -7,7 +7,7 @@ b"key", b"value"]`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence, Sized
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_core.slices import Incremental
@@ -68,6 +68,13 @@ def _keep_none(_name: bytes) -> None:
     """Stand in for a callback that is not set."""
 
 
+UnpackedChunks: TypeAlias = dict[int, tuple[bytes, list[Arguments]]]
+"""Chunks of effects that this leader has just packed, and their writes, by the chunk's `id`.
+
+They save it from decoding its own chunks, and never change a result.
+"""
+
+
 class Databases(LimitedStrings):
     """The key spaces by number. `first` is the one of database 0, and always there."""
 
@@ -87,6 +94,7 @@ class Databases(LimitedStrings):
         "script_host",
         "scripts",
         "set_writer",
+        "unpacked_chunks",
     )
 
     def __init__(self, first: KeySpace | None = None) -> None:
@@ -109,6 +117,7 @@ class Databases(LimitedStrings):
         """The feature level whose rules commands follow: that of the entry being applied."""
         self.feeds = FeedSet()
         self.migration = SlotState()
+        self.unpacked_chunks: UnpackedChunks = {}
 
     def observe(self, observer: KeyObserver) -> None:
         """Have an observer observe all databases, including those created later. Idempotent."""

@@ -50,6 +50,7 @@ class Replicas:
         self._index += 1
         machine, index = self.leader.machine, self._index
         evaluator = evaluator_above(machine.databases, self.now_ms)
+        evaluator.unpacked_chunks = machine.databases.unpacked_chunks
         overlay = evaluator.overlay
         logged = run_in(overlay.fiber, lambda: evaluator.rewrite(commands, writes))
         batch = Batch(1, 1, index, index, logged, writes)
@@ -57,6 +58,7 @@ class Replicas:
         payload = with_trailer(pack_payload(self.now_ms, [batch]), [self.now_ms, [], FEATURE_LEVEL])
         outcomes: Any = machine.update([Update(index, payload, [batch])])
         self.follower.machine.update([Update(index, payload, None)])
+        assert not machine.databases.unpacked_chunks, "the leader has used them all"
         assert self._whole(self.leader) == self._whole(self.follower), commands
         assert self.leader.digests() == self.follower.digests(), commands
         results: list[Any] = outcomes[0][0].results
@@ -136,6 +138,14 @@ def test_messages_deferred_writes_and_the_script_cache_take_effect() -> None:
 def test_a_read_between_two_scripts_sees_only_the_first(key: bytes, found: bytes) -> None:
     replicas, count = Replicas(b"SET other x"), script(b"INCR", b"k")
     assert replicas.commit([count, [b"GET", key], count], [0, 2]) == [1, found, 2]
+
+
+def test_a_leader_that_keeps_the_writes_of_a_last_chunk_also_applies_the_earlier_chunks() -> None:
+    source = b"for n = 1, ARGV[1] do redis.call('RPUSH', 'list', ARGV[2] .. n) end"
+    pushes = [[RUN, b"", b"EVAL", source, b"0", count, bytes(1000)] for count in (b"150", b"1100")]
+    replicas = Replicas()
+    replicas.commit([*pushes, script(b"LPOP", b"list")])
+    assert replicas.leader.run([b"LLEN", b"list"]) == 1249
 
 
 def test_each_write_counts_for_the_eviction_policy() -> None:
