@@ -218,18 +218,18 @@ class EntryTable:
 
         Raises ValueError if it is out of order.
         """
-        if not (self.last_id if self._count else -1) < entry_id <= ID_MAX:
+        added = split_id(entry_id)
+        if not 0 <= entry_id <= ID_MAX or (self._count and not added.is_above(self._last)):
             raise ValueError(f"the ID {entry_id} is out of order")
         if removed < 0 and not self._count:
             raise ValueError(f"the ID {entry_id} is in no chunk")
         if removed < 0:
-            self.append(split_id(entry_id), fields)
+            self.append(added, fields)
             return
         chunk = self.begin_chunk(entry_id, fields)
         self._count_out(chunk)
-        self._last = split_id(entry_id)
-        chunk.append(self._last, fields)
-        chunk.removed, chunk.popped_id = removed, popped_id
+        chunk.append(added, fields)
+        chunk.removed, chunk.popped_id, self._last = removed, popped_id, added
         self._count_in(chunk)
 
     def restore_chunk(self, chunk: EntryChunk) -> None:
