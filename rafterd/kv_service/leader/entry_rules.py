@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from rafter_core.features import CLOCK_OFFSET_LEVEL
 from rafter_core.sessions.batch import with_trailer
 from rafter_kv.data.machine.machine import KeyValueMachine
-from rafter_kv.data.machine.steps import Unit, keys_of
+from rafter_kv.data.machine.steps import Unit, is_unit, keys_of
 from rafter_kv.data.state.string_limit import STRING_BYTES_DEFAULT
 from rafter_kv.results import CHANGED
 from rafter_transport.payload import pack_item
@@ -33,7 +33,8 @@ class EntryKeys:
     def touch(self, writes: list[Request], watched: Sequence[bytes]) -> bool:
         """Return whether `writes`, all batches of the entry so far, may change one of some keys."""
         while self._counted < len(writes) and not self._has_all:
-            keys = keys_of(writes[self._counted].batch.commands)
+            commands = writes[self._counted].batch.commands
+            keys = keys_of(commands[1:] if is_unit(commands) else commands)  # not the watched ones
             self._counted += 1
             if keys is None:
                 self._has_all = True

@@ -74,6 +74,15 @@ def test_a_transaction_shares_its_entry_with_writes_that_do_not_touch_its_keys()
     assert bench.entry_sizes() == [2, 2]
 
 
+def test_transactions_that_only_watch_the_same_key_share_their_entry() -> None:
+    bench = Bench().lead()
+    watched = watch(bench, b"k")
+    for sequence, line in enumerate(("INCR x", "INCR x", "INCR k", "INCR x"), 1):
+        execute(bench, "watcher", sequence, watched, line)
+    assert [results[1] for _, _, results in settle(bench)] == [1, 2, 1, CHANGED]
+    assert bench.entry_sizes() == [3, 1]
+
+
 def test_a_watch_starts_at_its_position_among_the_writes() -> None:
     bench = Bench().lead()
     for last, outcome in (("SET other 1", "+OK"), ("SET k 2", CHANGED)):
