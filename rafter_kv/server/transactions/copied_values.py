@@ -30,6 +30,9 @@ TOO_LARGE: Final = (
     "-ERR The values are too large to travel between groups: give the keys the same {tag}, or "
     "raise peer.frame_bytes_max; nothing was executed"
 )
+SMALL_COPY_BYTES: Final = 64 << 10
+"""Copies up to this size are freed at once."""
+_KEY_BYTES: Final = 64
 _LARGEST_MAX: Final = 4
 """A shard's budget for copied values, as a multiple of one command's limit."""
 _BYTES_PER_STEP: Final = 8
@@ -62,6 +65,11 @@ class CopiedValues(Base):
     def count(self) -> int:
         """The number of fetched keys."""
         return len(self.dumps) + len(self.built) + len(self.strings)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether an overlay of these values has to be freed incrementally. Dumps may inflate."""
+        return bool(self.dumps) or self._size_bytes + _KEY_BYTES * self.count > SMALL_COPY_BYTES
 
     def empty(self) -> CopiedValues:
         """Return a base without values."""

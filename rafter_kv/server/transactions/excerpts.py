@@ -26,6 +26,7 @@ from rafter_kv.data.commands.dump import EXACT_DUMP
 from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.commands.geo import SearchedArea
 from rafter_kv.data.commands.sort import SortReads, has_valid_options
+from rafter_kv.data.commands.sorted_set_encoding import converting
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.rdb.payload import dump_incrementally, load_incrementally
@@ -107,6 +108,7 @@ class Excerpts:
         self._ask_in = ask
         self._execute = execute
         self._has_foreseen = False
+        self._sort_reads: SortReads | None = None
         self._fiber = fiber
         self._types: dict[bytes, str] = {}
         self._counts: dict[bytes, int] = {}
@@ -128,6 +130,8 @@ class Excerpts:
                 self._of_patterns(keys)
             else:
                 self._peek(keys)
+        if is_first and self._spec.find_patterns is not None:
+            self._convert()
         if not self._large:
             return []
         if self._spec.find_patterns is not None:
@@ -147,11 +151,13 @@ class Excerpts:
         if self._has_foreseen or self._spec.find_patterns is None:
             return []
         self._has_foreseen = True
-        if not has_valid_options(self.command):
+        try:
+            reads = self._reads()
+        except CommandError:
             return []
         names: dict[tuple[int, bytes], None] = {}
         source, _ = self._copied.peek(self._database, self.command[1], now_ms)
-        for keys in SortReads(self.command).keys_for(source):
+        for keys in reads.keys_for(source):
             for key in keys:
                 if key not in self._types:
                     names[self._database, key] = None
@@ -429,9 +435,24 @@ class Excerpts:
             return True
         return not self._ask_in(target, [[b"EXISTS", self.command[2]]])[0]
 
+    def _reads(self) -> SortReads:
+        """Return what the SORT reads. Raises CommandError if its options are invalid."""
+        if self._sort_reads is None:
+            self._sort_reads = SortReads(self.command)
+        return self._sort_reads
+
+    def _convert(self) -> None:
+        """Have a SORT change the encoding of a sorted set, which its copy would not pass on.
+
+        The command for that locks the whole group, so other types are spared it.
+        """
+        key = self.command[1]
+        if self._types[key] == _ZSET and has_valid_options(self.command):
+            self._ask([converting(b"SORT_RO", key)])
+
     def _of_patterns(self, keys: list[bytes]) -> None:
         """Fetch the strings and the fields that the patterns of a SORT refer to."""
-        reads, copied, database = SortReads(self.command), self._copied, self._database
+        reads, copied, database = self._reads(), self._copied, self._database
         names = [key for key in keys if reads.may_get(key)] if reads.fields else keys
         if names:
             mget = [b"MGET", *names]
@@ -448,7 +469,7 @@ class Excerpts:
 
     def _of_sort(self) -> None:
         """Reduce the large values of the keys that a SORT names. Its patterns may name them too."""
-        reads, source = SortReads(self.command), self.command[1]
+        reads, source = self._reads(), self.command[1]
         hashes = [key for key in self._large if reads.fields and self._types[key] == _HASH]
         for at, reply in enumerate(self._ask([b"HMGET", key, *reads.fields] for key in hashes)):
             self._put(hashes[at], reads.fields, self._array(reply))
@@ -459,6 +480,7 @@ class Excerpts:
                 elements, self._types[source] = self._array(self._ask([read])[0]), _LIST
                 self._put(source, elements, elements)
                 self.command.extend([b"ASC", b"LIMIT", b"0", b"-1"])
+                self._sort_reads = None
             kept.append(source)
         self._omit_all_but(kept)
 
