@@ -42,6 +42,8 @@ _KINDS: Final = {
 _CHILD_COST: Final = 4
 _FALSE_HIT_STEPS: Final = 8
 """For each member that has the wanted name inside. Part of the state machine."""
+_DIGITS_MAX: Final = 18
+_ZERO: Final = 0x30
 _PAGE_NODES: Final = 64
 _SEARCHED_BYTES: Final = 256 << 10
 
@@ -105,7 +107,15 @@ class Node:
 
     def number(self) -> Number:
         """Return the value of a number."""
-        return number_of(self.text())
+        if self.size > _DIGITS_MAX:
+            return number_of(self.text())
+        source, integer = self.source, 0
+        for at in range(self.begin, self.end):  # compiled, several times as fast as `int`
+            digit = source[at] - _ZERO
+            if not 0 <= digit <= 9:
+                return number_of(self.text())
+            integer = 10 * integer + digit
+        return integer
 
     def label(self) -> bytes:
         """Return the quoted name and the colon of a member; nothing for other nodes."""

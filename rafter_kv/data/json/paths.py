@@ -242,7 +242,8 @@ class Evaluation:
             yield self._take_cost()
         if isinstance(condition, Comparison):
             left = yield from self.operand(condition.left, node)
-            right = yield from self.operand(condition.right, node)
+            other = condition.right
+            right = other if isinstance(other, Node) else (yield from self.operand(other, node))
             if left is None or right is None:
                 return condition.operator == b"!="
             return (yield from self._compare(left, condition.operator, right))
