@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final, TypeAlias
 
 from rafter_core.slices import Incremental
@@ -9,6 +10,7 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.json.nodes import BOOLEAN, NULL, STRING, Node, content_of
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.json.paths import select
+from rafter_kv.data.search.cleanup import ending_with
 from rafter_kv.data.search.language.arguments import number_of
 from rafter_kv.data.search.language.schema import Kind, Schema
 from rafter_kv.data.search.language.values import number_text
@@ -42,7 +44,7 @@ def content_at(keyspace: KeySpace, key: bytes, schema: Schema, now_ms: int) -> C
     if isinstance(value, PackedCollection):
         if value.number == EMPTY_HASH.number and not schema.is_json:
             items = decode(value.data)
-            return dict(zip(items[1::2], items[2::2], strict=True))
+            return {items[at]: items[at + 1] for at in range(1, len(items), 2)}
         if type_of(value).name == _TYPE_NAMES[schema.is_json]:
             value = value.unpack()
     if schema.is_json:
@@ -55,24 +57,31 @@ def content_at(keyspace: KeySpace, key: bytes, schema: Schema, now_ms: int) -> C
 def loading_all(content: Content, now_ms: int) -> Incremental[Loaded]:
     """Return all fields of a hash, or a JSON document under the name `$`."""
     if isinstance(content, Document):
-        return {ROOT: (yield from content.text())}
+        text = yield from content.text()
+        return {ROOT: text}
     if isinstance(content, dict):
         return {**content}
     has_expired = 0 < content.first_deadline_ms() <= now_ms
     if len(content) <= _FIELDS_AT_ONCE_MAX and not has_expired:
         return dict(content.table.items())
-    loaded: Loaded = {}
     content.readers += 1
-    try:
-        for page in pages_of(content.table.items()):
-            if has_expired:
-                loaded.update(pair for pair in page if content.get_at(pair[0], now_ms) is not None)
-            else:
-                loaded.update(page)
-            yield len(page)
-    finally:
-        content.readers -= 1
+    work = _copying(content, has_expired, now_ms)
+    return (yield from ending_with(work, partial(_stop_reading, content)))
+
+
+def _copying(value: HashValue, has_expired: bool, now_ms: int) -> Incremental[Loaded]:
+    loaded: Loaded = {}
+    for page in pages_of(value.table.items()):
+        if has_expired:
+            loaded.update([pair for pair in page if value.get_at(pair[0], now_ms) is not None])
+        else:
+            loaded.update(page)
+        yield len(page)
     return loaded
+
+
+def _stop_reading(value: HashValue) -> None:
+    value.readers -= 1
 
 
 def loading(

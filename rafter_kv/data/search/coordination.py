@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
+from mypy_extensions import mypyc_attr
+
 from rafter_core.features import (
     FEATURE_LEVEL,
     STOP_WORDS_LEVEL,
@@ -58,6 +60,7 @@ class Isolation(Enum):
     TICKETS = auto()
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Groups:
     """The groups that a search asks. Each context of a search implements it."""
 
@@ -117,7 +120,7 @@ def _gathering(
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER
-        opened: list[tuple[object, list[int]]] = [(None, [])] * groups.count
+        opened: list[Any] = [(None, [])] * groups.count
         has_tickets = groups.isolation is Isolation.TICKETS
         if has_tickets or (request is not None and request.uses_scores):
             first = prefix + (OPEN if has_tickets else MEASURE)
@@ -136,7 +139,8 @@ def _concluding(
     results: list[Result],
     protocol: int,
 ) -> Incremental[Result]:
-    name, answers = command[0], (yield from _answers(groups, command, results))
+    name = command[0]
+    answers = yield from _answers(groups, command, results)
     if request is not None:
         parts = [part for words in answers for part in unpack_parts(words)]
         return (yield from replying(request, parts, protocol))
@@ -232,7 +236,8 @@ def _answers(
         raise CommandError(UNKNOWN_TO_INFO if is_unknown else line)
     answers: list[Any] = []
     for result in results:
-        answers.append((yield from whole(result)))  # noqa: PERF401 - it yields
+        answer = yield from whole(result)
+        answers.append(answer)
     if len({words[0] for words in answers}) > 1:
         raise CommandError(OUTDATED if groups.isolation is Isolation.TICKETS else _DIFFERENT)
     return [words[1:] for words in answers]

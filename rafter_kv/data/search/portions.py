@@ -15,7 +15,7 @@ import secrets
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
 from rafter_kv.data.search.resources import Account
@@ -97,6 +97,17 @@ class _Run:
     refusal: str = CROWDED
     """Its error if it is disturbed."""
     is_stopped: bool = False
+
+    def advance(self, cost_min: int) -> int:
+        """Work for at least one step, and until the `answer` or this cost; return the cost."""
+        cost = 0
+        try:
+            cost += next(self.work)
+            while cost < cost_min:
+                cost += next(self.work)
+        except StopIteration as end:
+            self.answer = end.value
+        return cost
 
     def stop(self) -> None:
         self.is_stopped = True
@@ -192,11 +203,7 @@ class Portions:
                 copies = [each.reading.copied_bytes for each in self._runs.values()]
                 reading.room_bytes, others = COPIED_BYTES_MAX - sum(copies), len(copies)
             began_seconds = now_seconds()
-            try:
-                cost = next(run.work)
-            except StopIteration as end:
-                run.answer = end.value
-                break
+            cost = run.advance(min(STEPS_PER_SLICE, INLINE_BUDGET))
             step_seconds = now_seconds() - began_seconds
             seconds += step_seconds
             read_seconds += step_seconds if reading.has_pins else 0.0

@@ -11,6 +11,7 @@ from xxhash import xxh3_64_digest
 from rafter_core.slices import Incremental
 from rafter_kv.data.search.alterations import suffices
 from rafter_kv.data.search.catalog import resolve
+from rafter_kv.data.search.cleanup import ending_with
 from rafter_kv.data.search.failures import describe
 from rafter_kv.data.search.index_set import IndexSet, index_set_of
 from rafter_kv.data.search.language.schema import Definition, schema_of
@@ -78,8 +79,9 @@ def serving(
     if has_changes:
         sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
     else:
-        sources = [Source(keyspace)]
-    work = _answering(sources, name, definition, request, now_ms, reading)
+        sources = sources[-1:]
+    answering = _answering(sources, name, definition, request, now_ms, reading)
+    work = ending_with(answering, reading.detach)
     if step.startswith(IN_PORTIONS) and keyspace.on_miss is None:
         portions = index_set_of(keyspace).portions
         return _result((yield from portions.beginning(work, reading, keyspace.entry)))
@@ -140,8 +142,6 @@ def _answering(
         reason = f"could not be searched because of {describe(error)}"
         host.report(name, reason, error)
         raise CommandError(f"-ERR the index {reason}") from None
-    finally:
-        reading.detach()
 
 
 def _pinning(

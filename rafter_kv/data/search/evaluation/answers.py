@@ -83,11 +83,12 @@ class Search:
         Their pages are complete after `pager.finishing`.
         """
         is_alone = statistics is None and len(self._views) == 1
-        if statistics is None:
+        if statistics is None and not is_alone:
             statistics = yield from self.measuring()
         parts: list[Part] = []
         for view, matcher in zip(self._views, self._matchers, strict=True):
-            parts.append((yield from self._part(view, matcher, statistics, is_alone)))
+            part = yield from self._part(view, matcher, statistics, is_alone)
+            parts.append(part)
         return parts
 
     def is_affected_by(self, changes: Sequence[Change], is_answered: bool) -> Incremental[bool]:
@@ -114,7 +115,7 @@ class Search:
         return bool((yield from column.within(found, vector, self._horizon)))
 
     def _part(
-        self, view: View, matcher: Matcher, statistics: Statistics, is_alone: bool
+        self, view: View, matcher: Matcher, statistics: Statistics | None, is_alone: bool
     ) -> Incremental[Part]:
         request, query = self._request, self._query
         found = yield from bounded(matcher.matching(query.root, view.visible))
@@ -139,9 +140,7 @@ class Search:
             return Part(total, skipped, nearest, [])
         if query.nearest is None:
             numbers = as_array(found)
-        scores = np.zeros(len(numbers))
-        if self._is_scored:
-            scores = yield from bounded(self._scorer.scoring(matcher, statistics, numbers))
+        scores = yield from self._scores(matcher, statistics, numbers)
         keys = view.index.keys
         values: Values = -scores
         if request.sorted_by is not None:
@@ -162,6 +161,17 @@ class Search:
         return Part(
             total, skipped, nearest, pages, float(scores.max()) if self._is_normalized else 0.0
         )
+
+    def _scores(
+        self, matcher: Matcher, statistics: Statistics | None, numbers: Array
+    ) -> Incremental[Array]:
+        """Return the scores, or zeros if they neither show nor rank. No statistics mean alone."""
+        is_only_match = statistics is None and len(numbers) == 1
+        if not self._is_scored or (is_only_match and not self._request.has_scores):
+            return np.zeros(len(numbers))
+        if statistics is None:
+            statistics = yield from self.measuring()
+        return (yield from bounded(self._scorer.scoring(matcher, statistics, numbers)))
 
     def _nearest(self, matcher: Matcher, found: BitMap) -> Incremental[tuple[Array, Array]]:
         """Return the ascending numbers of the nearest documents, and their distances."""

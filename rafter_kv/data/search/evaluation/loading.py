@@ -81,7 +81,7 @@ class Loader:
             if source in schema.fields or source.startswith(ROOT)
         }
         self._places = {source: at for at, source in enumerate(paths)}
-        self._paths = JsonFields(paths.values())
+        self._paths = JsonFields(paths.values()) if paths else None
 
     def content_at(self, keyspace: KeySpace, key: bytes, now_ms: int) -> Content | None:
         """Return the value of a key, if `loading` needs it."""
@@ -109,8 +109,9 @@ class Loader:
     ) -> Incremental[Loaded]:
         """Return the values of a document. `distances` has each of `targets`, perhaps as NaN."""
         schema, loaded, parts = self._schema, {}, []
-        if self._places and isinstance(content, Document):
-            parts = yield from self._paths.splitting((yield from content.text()))
+        if self._paths is not None and isinstance(content, Document):
+            text = yield from content.text()
+            parts = yield from self._paths.splitting(text)
         value: bytes | float | None
         size_bytes = 0
         for name, source in self._wanted:

@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 from pyroaring import BitMap
 
 from rafter_core.slices import Incremental
+from rafter_kv.costs import keeping_result
 from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.row_columns import GeoColumn, NumericColumn
@@ -46,17 +47,14 @@ _EXPENSE: Final[dict[type, int]] = {Term: 0, Missing: 0, Range: 2, Phrase: 3, Ci
 
 def bounded(work: Incremental[Value]) -> Incremental[Value]:
     """Do work, but raise CommandError once it has cost too much."""
+    results: list[Value] = []
     total = 0
-    while True:
-        try:
-            cost = next(work)
-        except StopIteration as end:
-            value: Value = end.value
-            return value
+    for cost in keeping_result(work, results):
         total += cost
         if total > COST_MAX:
             raise error(_TOO_MUCH)
         yield cost
+    return results[0]
 
 
 class Matcher:
@@ -122,7 +120,8 @@ class Matcher:
                 found |= yield from column.having_phrase(node.words, documents)
             else:
                 assert isinstance(column, WordColumn)
-                found |= yield from column.having((yield from self.ids(node, field)), documents)
+                ids = yield from self.ids(node, field)
+                found |= yield from column.having(ids, documents)
             yield 1
         return found
 
@@ -162,7 +161,9 @@ class Matcher:
             column = self.index.columns[field.position]
             assert isinstance(column, WordColumn)
             vocabulary = column.vocabulary
-            spellings = self._spellings.setdefault(field.position, Spellings(vocabulary.words))
+            spellings = self._spellings.get(field.position)
+            if spellings is None:
+                spellings = self._spellings[field.position] = Spellings(vocabulary.words)
             ids = yield from vocabulary.expanding(term, self._language, self.visible, spellings)
             if term.form is Form.STEMMED:  # `willing` must not find a value that is only `will`
                 words, stop_words = vocabulary.words, self.index.schema.stop_words

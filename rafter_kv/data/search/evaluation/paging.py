@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass, field
 from typing import Any, Final
 
 import numpy as np
@@ -31,19 +30,22 @@ _VALUE_BYTES: Final = 16
 _OBJECT_BYTES: Final = 100
 
 
-@dataclass(slots=True)
 class _Batch:
     """Some hits, for the `pages` of a part. Each has its values in `documents` or in `columns`."""
 
-    pages: list[bytes]
-    ranked: list[Ranked]
-    scores: list[float]
-    seconds: dict[int, Rank]
-    distances: dict[bytes, list[float]] = field(default_factory=dict)
-    columns: dict[bytes, list[Any]] = field(default_factory=dict)
-    documents: dict[int, Document | Loaded] = field(default_factory=dict)
-    loaded_bytes: int = 0
-    """The size of the `documents` that are loaded."""
+    def __init__(
+        self,
+        pages: list[bytes],
+        ranked: list[Ranked],
+        scores: list[float],
+        seconds: dict[int, Rank],
+    ) -> None:
+        self.pages, self.ranked, self.scores, self.seconds = pages, ranked, scores, seconds
+        self.distances: dict[bytes, list[float]] = {}
+        self.columns: dict[bytes, list[Any]] = {}
+        self.documents: dict[int, Document | Loaded] = {}
+        self.loaded_bytes = 0
+        """The size of the `documents` that are loaded."""
 
     def distances_of(self, row: int) -> dict[bytes, float]:
         return {name: each[row] for name, each in self.distances.items()} if self.distances else {}

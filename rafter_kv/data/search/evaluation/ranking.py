@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 import numpy as np
@@ -23,7 +24,7 @@ Values: TypeAlias = Array | Callable[[list[int]], Incremental[list[bytes | None]
 """What to sort by: a double for each document, NaN if it has none, or what reads its strings."""
 
 _PAGE: Final = 512
-_FILTERED_MIN: Final = 64
+_FILTERED_MIN: Final = 24
 
 
 def spread(numbers: Array, some: Array, values: Array) -> Array:
@@ -43,26 +44,28 @@ def values_of(view: View, field: Field, numbers: Array, now_ms: int) -> Values:
         is_complete = len(column.present) == len(index.live)
         some = numbers if is_complete else as_array(as_bitmap(numbers) & column.present)
         return spread(numbers, some, column.firsts(some))
+    return partial(_reading_texts, view, field, now_ms)
+
+
+def _reading_texts(
+    view: View, field: Field, now_ms: int, page: list[int]
+) -> Incremental[list[bytes | None]]:
+    index = view.index
+    column = index.columns[field.position]
     is_stored = (
         b"SORTABLE" in field.flags if isinstance(column, TextColumn) else b"UNF" not in field.flags
     )
-
-    def read(page: list[int]) -> Incremental[list[bytes | None]]:
-        if is_stored and isinstance(column, (TagColumn, TextColumn)):
-            return [*map(column.sort_value, page)]
-        texts: list[bytes | None] = []
-        for number in page:
-            content, text = (
-                content_at(view.keyspace, index.keys[number], index.schema, now_ms),
-                None,
-            )
-            if content is not None:
-                text = yield from loading(content, index.schema, field.name, now_ms)
-            texts.append(sort_text(field, text) if isinstance(text, bytes) else None)
-            yield 8
-        return texts
-
-    return read
+    if is_stored and isinstance(column, (TagColumn, TextColumn)):
+        return [*map(column.sort_value, page)]
+    texts: list[bytes | None] = []
+    for number in page:
+        content = content_at(view.keyspace, index.keys[number], index.schema, now_ms)
+        text: bytes | float | None = None
+        if content is not None:
+            text = yield from loading(content, index.schema, field.name, now_ms)
+        texts.append(sort_text(field, text) if isinstance(text, bytes) else None)
+        yield 8
+    return texts
 
 
 def unranked(keys: list[bytes], numbers: Array) -> Incremental[list[Ranked]]:

@@ -8,7 +8,6 @@ outdated by every new document: each of its tags adds just its weight.
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
@@ -35,15 +34,17 @@ from rafter_kv.data.search.parts import Statistics
 SATURATION: Final = 1.2
 LENGTH_SHARE: Final = 0.75
 _WEIGHT_MAX: Final = 1e100
+_UNUSED: Final = np.zeros(1)
+"""No uses, in any number of documents."""
 
 
-@dataclass(slots=True)
 class _Branch:
     """What counts only for the documents that a node matches. `weights` are by number of term."""
 
-    node: Node
-    weights: dict[int, float] = field(default_factory=dict)
-    branches: list[_Branch] = field(default_factory=list)
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.weights: dict[int, float] = {}
+        self.branches: list[_Branch] = []
 
 
 class Scorer:
@@ -109,16 +110,16 @@ class Scorer:
         self, matcher: Matcher, statistics: Statistics, numbers: Array
     ) -> Incremental[Array]:
         """Return the scores of documents that the query matches, whose numbers ascend."""
-        parts = [np.zeros(0)]
+        parts: list[Array] = []
         for span in spans_of(numbers):
             scores = yield from self._of_branch(self._root, matcher, statistics, span)
             parts.append(scores * matcher.index.schema.score)
-        return np.concatenate(parts)
+        return parts[0] if len(parts) == 1 else np.concatenate([np.zeros(0), *parts])
 
     def _of_branch(
         self, branch: _Branch, matcher: Matcher, statistics: Statistics, numbers: Array
     ) -> Incremental[Array]:
-        count, length = statistics[:2] or (0, 0)
+        count, length = (statistics[0], statistics[1]) if statistics else (0, 0)
         documents, scores = as_bitmap(numbers), np.zeros(len(numbers))
         relative = matcher.index.lengths[numbers] * (count / length if length else 0.0)
         damping = SATURATION * (1 - LENGTH_SHARE + LENGTH_SHARE * relative)
@@ -152,7 +153,7 @@ class _Counter:
     def __init__(self, matcher: Matcher, documents: BitMap, numbers: Array) -> None:
         self._matcher, self._documents, self._numbers = matcher, documents, numbers
         self._words: list[tuple[int, float, list[int]]] = []
-        self._uses: Array = np.zeros(len(numbers))
+        self._uses: Array = _UNUSED
 
     def counting(self, term: Term) -> Incremental[Array]:
         """Return how often each document has a term, with the weights of the fields."""
@@ -161,10 +162,10 @@ class _Counter:
             ids = yield from self._matcher.ids(term, each)
             words += [(each.position, each.weight, ids)] if ids else []
         if words != self._words:
-            self._words, self._uses = words, np.zeros(len(self._numbers))
+            self._words, self._uses = words, _UNUSED
             for position, weight, ids in words:
                 column = self._matcher.index.columns[position]
                 assert isinstance(column, TextColumn)
                 counts = yield from column.counting(ids, self._documents, self._numbers)
-                self._uses += weight * counts
+                self._uses = self._uses + weight * counts
         return self._uses

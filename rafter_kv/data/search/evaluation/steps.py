@@ -96,9 +96,8 @@ class Steps:
     def _search(self, request: Request) -> Incremental[Search]:
         schema = self._follower.schema
         query = yield from parse_query(request, schema)
-        return Search(
-            request, query, schema, (yield from self._views()), self._now_ms, self._reading
-        )
+        views = yield from self._views()
+        return Search(request, query, schema, views, self._now_ms, self._reading)
 
     def _opening(self, has_ticket: bool) -> Incremental[tuple[Ticket | None, Statistics]]:
         statistics: Statistics = []

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 
 from pyroaring import BitMap
 
@@ -14,14 +13,14 @@ from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.state.keyspace import KeySpace
 
 
-@dataclass(slots=True)
 class View:
     """Some documents of an index, and the keyspace with their values. Do not change the bitmaps."""
 
-    index: Index
-    visible: BitMap
-    failed: BitMap
-    keyspace: KeySpace
+    def __init__(self, index: Index, visible: BitMap, failed: BitMap, keyspace: KeySpace) -> None:
+        self.index = index
+        self.visible = visible
+        self.failed = failed
+        self.keyspace = keyspace
 
 
 def hidden_in(index: Index, keyspace: KeySpace) -> BitMap:

@@ -13,13 +13,16 @@ from pyroaring import BitMap
 
 from rafter_core.slices import Incremental
 from rafter_kv.costs import BYTES_PER_STEP, pages_of
-from rafter_kv.data.search.indexing.arrays import Array, as_array, cost_of
+from rafter_kv.data.search.indexing.arrays import Array, cost_of
 from rafter_kv.data.search.indexing.extraction import Text
 from rafter_kv.data.search.indexing.vocabulary import GAP, Vocabulary
 
 ID_BYTES: Final = 4
 _PAGE_IDS: Final = 1024
 _SHORT_IDS: Final = 256
+_UNITED_IDS: Final = 32
+_TALLIED_MIN: Final = 4096
+"""Documents of several words are counted together, since a call of numpy costs as much as many."""
 _BATCH_IDS: Final = 1 << 16
 _BATCH_MIN: Final = 8
 _UNUSED_MAX: Final = 512
@@ -70,7 +73,8 @@ class WordColumn:
         """Return those of the documents that have any of the words."""
         postings = self.vocabulary.postings
         found = postings[ids[0]] & documents if ids else BitMap()
-        for page in pages_of(ids[1:], 4):
+        for begin in range(1, len(ids), _UNITED_IDS):
+            page = ids[begin : begin + _UNITED_IDS]
             found |= BitMap.union(*[postings[each] & documents for each in page])
             yield 4 * len(page) + cost_of(len(found))
         return found
@@ -264,17 +268,47 @@ class TextColumn(WordColumn):
 
     def counting(self, ids: list[int], documents: BitMap, numbers: Array) -> Incremental[Array]:
         """Return how often each of the documents, whose numbers these are, has any of the words."""
-        counts = np.zeros(len(numbers))
+        tally = _Tally(numbers)
         for word_id in ids:
             found = self.vocabulary.postings[word_id] & documents
-            digits = enumerate(self._repeats.get(word_id, ()) if found else ())
-            for worth, each in [(1, found), *[(1 << at, each & found) for at, each in digits]]:
-                if len(each) == len(numbers):
-                    counts += worth
-                elif each:
-                    counts[numbers.searchsorted(as_array(each))] += worth
-                yield cost_of(8 * len(each))
-        return counts
+            yield tally.add(found, 1)
+            for digit, repeating in enumerate(self._repeats.get(word_id, []) if found else []):
+                yield tally.add(repeating & found, 1 << digit)
+        return tally.counts()
+
+
+class _Tally:
+    """A count for each of some documents, whose numbers ascend."""
+
+    def __init__(self, numbers: Array) -> None:
+        self._numbers = numbers
+        self._counts: Array = np.zeros(len(numbers))
+        self._common = 0
+        """What all documents have besides."""
+        self._waiting, self._worths = array("I"), array("d")
+
+    def add(self, documents: BitMap, worth: int) -> int:
+        """Add to the counts of some of the documents, and return the cost."""
+        count = len(documents)
+        if count == len(self._numbers):
+            self._common += worth
+        elif count:
+            self._waiting.extend(documents.to_array())
+            self._worths.extend(array("d", (worth,)) * count)
+            if len(self._waiting) >= max(_TALLIED_MIN, len(self._numbers) // 4):
+                self._flush()
+        return cost_of(8 * count)
+
+    def counts(self) -> Array:
+        """Return the counts, as doubles."""
+        self._flush()
+        return self._counts + self._common if self._common else self._counts
+
+    def _flush(self) -> None:
+        if self._waiting:
+            places = self._numbers.searchsorted(np.frombuffer(self._waiting, np.uint32))
+            self._counts += np.bincount(places, np.frombuffer(self._worths), len(self._numbers))
+            self._waiting, self._worths = array("I"), array("d")
 
 
 def _pages(counts: Counter[int]) -> Iterator[list[tuple[int, int]]]:

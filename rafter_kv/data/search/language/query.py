@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TypeAlias
+
+from msgspec import Struct
 
 from rafter_kv.data.search.language.schema import Field, Kind
 
@@ -21,8 +22,7 @@ class Form(Enum):
     FUZZY = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class Term:
+class Term(Struct, frozen=True):
     """A word or a tag in any of the fields. `edits` is the distance of a FUZZY one."""
 
     fields: tuple[Field, ...]
@@ -35,8 +35,7 @@ class Term:
         return bool(self.fields) and self.fields[0].kind is Kind.TAG
 
 
-@dataclass(frozen=True, slots=True)
-class Phrase:
+class Phrase(Struct, frozen=True):
     """Adjacent words in one value of one of the fields."""
 
     fields: tuple[Field, ...]
@@ -47,8 +46,7 @@ class Phrase:
         return tuple(Term(self.fields, word) for word in self.words)
 
 
-@dataclass(frozen=True, slots=True)
-class Range:
+class Range(Struct, frozen=True):
     """Numbers between two inclusive bounds."""
 
     field: Field
@@ -56,8 +54,7 @@ class Range:
     high: float
 
 
-@dataclass(frozen=True, slots=True)
-class Circle:
+class Circle(Struct, frozen=True):
     """Geo points within a radius."""
 
     field: Field
@@ -66,8 +63,7 @@ class Circle:
     meters: float
 
 
-@dataclass(frozen=True, slots=True)
-class Target:
+class Target(Struct, frozen=True):
     """A vector to measure from. Results have the distance under `name`, unless that is empty."""
 
     field: Field
@@ -75,51 +71,44 @@ class Target:
     name: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class Ball:
+class Ball(Struct, frozen=True):
     """Vectors within a distance."""
 
     target: Target
     radius: float
 
 
-@dataclass(frozen=True, slots=True)
-class Missing:
+class Missing(Struct, frozen=True):
     """Documents without a field."""
 
     field: Field
 
 
-@dataclass(frozen=True, slots=True)
-class AllOf:
+class AllOf(Struct, frozen=True):
     """An intersection. Without children it matches every document."""
 
     children: tuple[Node, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class AnyOf:
+class AnyOf(Struct, frozen=True):
     """A union. Without children it matches nothing."""
 
     children: tuple[Node, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Not:
+class Not(Struct, frozen=True):
     """The documents that a child does not match."""
 
     child: Node
 
 
-@dataclass(frozen=True, slots=True)
-class Optional:
+class Optional(Struct, frozen=True):
     """Matches every document; the child only adds to scores."""
 
     child: Node
 
 
-@dataclass(frozen=True, slots=True)
-class Weighted:
+class Weighted(Struct, frozen=True):
     """Multiplies what a child adds to scores."""
 
     child: Node
@@ -131,8 +120,7 @@ Node: TypeAlias = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Query:
+class Query(Struct, frozen=True):
     """A filter and, with `nearest`, the search for its `count` closest vectors."""
 
     root: Node

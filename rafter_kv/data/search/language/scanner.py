@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final, TypeAlias
 
+from mypy_extensions import mypyc_attr
+
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.results import CommandError
 
@@ -20,6 +22,7 @@ def token(pattern: bytes) -> Token:
     return re.compile(rb"\s*+(?:%b)" % pattern, re.DOTALL)
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Scanner:
     """A position in a text."""
 

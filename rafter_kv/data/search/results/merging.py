@@ -5,7 +5,8 @@ from __future__ import annotations
 import heapq
 import math
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
+from functools import partial
+from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
 
@@ -59,7 +60,7 @@ def page_of(request: Request, parts: Sequence[Part]) -> Incremental[list[Hit]]:
         hits = yield from _reordered(hits, end, request.is_descending)
     if request.has_scores:
         scale = yield from scale_of(request, parts)
-        hits = ((rank, key, scale(score), row, again) for rank, key, score, row, again in hits)
+        hits = map(partial(_scaled, scale), hits)
     found: list[Hit] = []
     for page in pages_of(islice(hits, end - skipped if begin < end else 0), HIT_COST):
         found += page[max(0, begin - skipped) :]
@@ -68,9 +69,15 @@ def page_of(request: Request, parts: Sequence[Part]) -> Incremental[list[Hit]]:
     return found
 
 
+def _scaled(scale: Callable[[float], float], hit: Hit) -> Hit:
+    rank, key, score, row, again = hit
+    return rank, key, scale(score), row, again
+
+
 def _reordered(hits: Iterator[Hit], count: int, is_descending: bool) -> Incremental[Iterator[Hit]]:
     selection = Selection(count, is_descending)
     for page in pages_of(hits, HIT_COST):
         selection.add([(hit[4] or hit[0], *hit[1:]) for hit in page])
         yield HIT_COST * len(page)
-    return (hit for page in (yield from selection.ordered()) for hit in page)
+    pages = yield from selection.ordered()
+    return chain.from_iterable(pages)

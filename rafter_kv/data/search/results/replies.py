@@ -30,7 +30,9 @@ def replying(request: Request, parts: Sequence[Part], protocol: int) -> Incremen
         return (yield from _shaping(request, total, draining(items), protocol))
     old = yield from _shaping(request, total, items, 2)
     new = yield from _shaping(request, total, draining(items), 3)
-    return [EITHER, (yield from whole(old)), (yield from whole(new))]
+    old = yield from whole(old)
+    new = yield from whole(new)
+    return [EITHER, old, new]
 
 
 def whole(result: Result) -> Incremental[Result]:

@@ -8,6 +8,7 @@ from rafter_kv.data.search.protocol import BUILDING
 from tests.kv.data.search.kit import Shard, Store, as_client_sees, indexed, words_of
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("count", [1, 2])
 def test_the_old_fields_are_searched_during_alter(monkeypatch, count: int) -> None:
     monkeypatch.setattr(serving, "SCANNED_INLINE_MAX", 10)

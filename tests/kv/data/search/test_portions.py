@@ -12,7 +12,7 @@ from tests.kv.data.slot_transfer.kit import HALF, Move
 COUNT = 600
 SUM = "FT.AGGREGATE i * LOAD 3 $.n AS n GROUPBY 0 REDUCE SUM 1 @n AS sum"
 TOTAL = [1, [b"sum", b"%d" % COUNT]]
-QUICK, SLOW = 0.001, 2.0
+QUICK, SLOW = 0.01, 2.0
 """Ticks with which a search takes its documents within HOLD_SECONDS, or does not."""
 
 

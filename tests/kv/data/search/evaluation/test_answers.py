@@ -49,7 +49,9 @@ def test_a_late_page_has_the_right_documents(store: Store) -> None:
         (parts, "ROWS_MAX", "FT.AGGREGATE i * GROUPBY 0 REDUCE COUNT 0", "narrow the query"),
         (parts, "BYTES_MAX", "FT.SEARCH i * LIMIT 0 999", "RETURN or LOAD"),
         (vocabulary, "EXPANSIONS_MAX", "FT.SEARCH i w1*", "make it longer"),
-        (matching, "COST_MAX", "FT.SEARCH i %w1%", "too much work"),
+        pytest.param(
+            matching, "COST_MAX", "FT.SEARCH i %w1%", "too much work", marks=pytest.mark.interpreted
+        ),
     ],
 )
 def test_past_a_limit_there_is_an_error_and_no_partial_result(
@@ -60,6 +62,7 @@ def test_past_a_limit_there_is_an_error_and_no_partial_result(
     assert store.keys("w7") == ["k7"]
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize("options", ["", "SORTBY n"])
 @pytest.mark.parametrize("pattern", ["%%x{}%%", "*x{}*", "w'?x{}'"])
 def test_too_many_patterns_are_refused_before_any_is_expanded(

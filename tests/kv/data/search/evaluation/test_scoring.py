@@ -38,3 +38,10 @@ def test_normalized_scores_are_relative_to_the_best_match_of_all_pages(store: St
 def test_tags_of_other_documents_matter_only_beside_words(store: Store, query: str, reply) -> None:
     store.between = lambda: store.write("HSET c t other")
     assert store.keys(query) == reply
+
+
+def test_the_only_match_has_the_same_score_in_one_group_as_in_several() -> None:
+    lines, line = ("HSET a x 'red fox'", "HSET b x dog"), "FT.SEARCH i fox NOCONTENT WITHSCORES"
+    one, two = (indexed("x TEXT", *lines, count=count).ask(line) for count in (1, 2))
+    assert one == two
+    assert float(one[2]) > 0
