@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import hiredis
 
+from rafter_kv.resp.request_encoding import pack_command as pack_command  # noqa: PLC0414
 from rafter_kv.version import CLIENT_NAME
 from rafter_transport.addresses import HOST_PORT_FORM, AddressError, format_address, split_address
 
@@ -282,15 +283,6 @@ class Connection:
 
 def _knows_no_resp3(reply: ServerError) -> bool:
     return reply.code == "NOPROTO" or "unknown command" in reply.message.lower()
-
-
-def pack_command(arguments: Sequence[bytes | str | int]) -> bytes:
-    """Encode one request: text as UTF-8, numbers in decimal."""
-    parts = [b"*%d\r\n" % len(arguments)]
-    for argument in arguments:
-        data = argument if isinstance(argument, bytes) else str(argument).encode()
-        parts.append(b"$%d\r\n%b\r\n" % (len(data), data))
-    return b"".join(parts)
 
 
 def look_up(endpoint: Endpoint) -> Addresses:

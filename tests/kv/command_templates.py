@@ -90,7 +90,8 @@ GENERIC = """DUMP k; RAFTER.DUMP k; RESTORE k ms payload REPLACE; PERSIST k;
     EXPIRETIME k; OBJECT ENCODING k; OBJECT FREQ k; OBJECT IDLETIME k; OBJECT REFCOUNT k; TYPE k;
     MEMORY USAGE k; UNLINK k; DEL k j; TOUCH k; EXISTS k j; KEYS *; SCAN 0 COUNT 1000; DBSIZE;
     RANDOMKEY; FLUSHDB; FLUSHALL; RAFTER.EVICT ANY k; RAFTER.EVENTS k END; RAFTER.IMAGE name;
-    RAFTER.MARK name; RESTORE-ASKING k 0 payload REPLACE"""
+    RAFTER.MARK name; RESTORE-ASKING k 0 payload REPLACE; RAFTER.LOAD k at $1 j 0 short;
+    RAFTER.LOADNX k at short j 0 $1"""
 FEEDS = """RAFTER.FEEDCREATE definition 1 0 0 table; RAFTER.FEEDRENEW feed; RAFTER.FEEDLIST;
     RAFTER.FEEDDELIVER feed 1 changes; RAFTER.FEEDCONFIRM feed 1; RAFTER.FEEDDROP feed;
     RAFTER.FEEDTRIM feed 1 at; RAFTER.WRITER k name"""
@@ -110,6 +111,7 @@ _CONSTANTS = {
     "sha": hashlib.sha1(_SOURCE).hexdigest().encode(),
     "library": _LIBRARY,
     "libraries": sealed(b"\xf5" + (0x4000 | len(_LIBRARY)).to_bytes(2, "big") + _LIBRARY),
+    "short": b"s\x92\xc4\x01a\xc4\x01b",
     "payload": sealed(b"\x02\x02\x01a\x01b"),
 }
 

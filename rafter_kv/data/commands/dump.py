@@ -183,18 +183,32 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     limit = max(write_limit(keyspace), min(len(payload), existing_limit(keyspace)))
     if isinstance(value, (bytes, Document)) and len(value) > limit:
         return STRING_TOO_LONG
+    idle_ms = 1000 * min(options.get(b"IDLETIME", 0), _IDLE_SECONDS_MAX)
+    frequency = options.get(b"FREQ", FREQUENCY_OF_NEW)
+    put_restored(keyspace, key, value, deadline_ms, now_ms, idle_ms, frequency)
+    return OK
+
+
+def put_restored(
+    keyspace: KeySpace,
+    key: bytes,
+    value: Value,
+    deadline_ms: int,
+    now_ms: int,
+    idle_ms: int = 0,
+    frequency: int = FREQUENCY_OF_NEW,
+) -> None:
+    """Store a value as RESTORE does. A deadline of 0 stands for none."""
     if deadline_ms and deadline_ms <= now_ms:
         keyspace.remove(key)
         if keyspace.events is not None:
             keyspace.events.arrived_expired(key, value)
-        return OK
+        return
     keyspace.put(key, value, b"restore")
     if keyspace.usage is not None:
-        idle_ms = 1000 * min(options.get(b"IDLETIME", 0), _IDLE_SECONDS_MAX)
-        keyspace.usage.restore(position_of(key), idle_ms, options.get(b"FREQ", FREQUENCY_OF_NEW))
+        keyspace.usage.restore(position_of(key), idle_ms, frequency)
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
-    return OK
 
 
 def _refusal(error: RdbError, payload: bytes, is_too_early: bool) -> str:
@@ -221,6 +235,11 @@ def _small_hash(payload: bytes) -> PackedCollection | None:
     count = len({pairs[at] for at in range(0, len(pairs), 2)})
     if not 0 < count <= MEMBERS_MAX or 2 * count != len(pairs):
         return None
+    return packed_hash(pairs)
+
+
+def packed_hash(pairs: list[bytes]) -> PackedCollection | None:
+    """Pack a few different fields with their values; return None if they are too long."""
     data = encode([1, *pairs])
     if len(data) <= TINY_BYTES:  # as HSET stores it
         return PackedCollection(EMPTY_HASH.number, data)

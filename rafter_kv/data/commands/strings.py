@@ -94,7 +94,7 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return computed
         deadline_ms = computed
     if not (options.condition or options.ttl or options.returns_old):
-        _put_until(keyspace, key, value, deadline_ms, now_ms)
+        put_until(keyspace, key, value, deadline_ms, now_ms)
         return OK
     old = keyspace.take(key, now_ms)
     is_compared = options.condition in VALUE_CONDITIONS
@@ -109,7 +109,7 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if is_set and options.ttl:
         keyspace.replace(key, value, b"set")
     elif is_set:
-        _put_until(keyspace, key, value, deadline_ms, now_ms)
+        put_until(keyspace, key, value, deadline_ms, now_ms)
     if options.returns_old:
         keyspace.count_read(old)
         return old if isinstance(old, bytes) else None
@@ -144,7 +144,7 @@ def _set_expiring(
     deadline_ms = expiry_deadline(name, unit, amount, now_ms)
     if isinstance(deadline_ms, str):
         return deadline_ms
-    _put_until(keyspace, key, value, deadline_ms, now_ms)
+    put_until(keyspace, key, value, deadline_ms, now_ms)
     return OK
 
 
@@ -293,7 +293,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return keyspace.write_part(key, value, offset, patch, b"setrange")
 
 
-def _put_until(
+def put_until(
     keyspace: KeySpace, key: bytes, value: bytes, deadline_ms: int | None, now_ms: int
 ) -> None:
     """Set a value that expires at `deadline_ms`, or delete the key if that has passed."""

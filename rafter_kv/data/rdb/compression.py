@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 from typing import Final
 
 from mypy_extensions import i64
@@ -23,17 +24,23 @@ def check_size(compressed_bytes: int, size: int) -> None:
         raise RdbError(f"{compressed_bytes} compressed bytes cannot be {size} bytes")
 
 
+@cache
+def _decompressor() -> Callable[[bytes, int], bytes | None]:
+    # Imported here: programs with state machines of their own do without this package.
+    import lzf
+
+    function: Callable[[bytes, int], bytes | None] = lzf.decompress
+    return function
+
+
 def decompress(data: bytes, size: int) -> bytes:
     """Decompress exactly `size` bytes, or raise RdbError.
 
     A size that `data` cannot produce is refused before allocating.
     """
-    # Imported here: programs with state machines of their own do without this package.
-    import lzf
-
     check_size(len(data), size)
     try:
-        found: bytes | None = lzf.decompress(data, size)
+        found = _decompressor()(data, size)
     except ValueError as error:
         raise RdbError("compressed data are damaged") from error
     if found is None or len(found) != size:

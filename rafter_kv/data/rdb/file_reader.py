@@ -19,6 +19,7 @@ from rafter_kv.data.rdb.modules import (
 )
 from rafter_kv.data.rdb.payload import is_known
 from rafter_kv.data.rdb.primitives import read_integer, read_length, read_string
+from rafter_kv.data.rdb.short_keys import ShortKeys, may_be_short, plain_of, read_short_value
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.types import Record, ValueType
 from rafter_kv.data.rdb.value_reader import PART_BYTES, check_dialect, read_value, unread_kind
@@ -32,6 +33,12 @@ _VERSION_WITH_CHECKSUM: Final = 5
 _MARK_BYTES: Final = 40
 _END_OF_TRANSFER: Final = re.compile(rb"([0-9a-f]{%d})?" % _MARK_BYTES)
 """The end marker of a diskless transfer, which `redis-cli --rdb -` passes through."""
+
+_GATHERED_BYTES: Final = 32 << 10
+"""Short keys are yielded when they add up to this."""
+# Compiled code compares these faster than the members of an enum.
+_FIRST_RECORD: Final[int] = Record.SLOT.value
+_EXPIRY_MS: Final[int] = Record.EXPIRY_MS.value
 
 NAMED_KEYS_MAX: Final = 10
 MODULE_KEYS: Final = "keys of modules"
@@ -59,6 +66,12 @@ class Entry:
     """The remaining chunks; see `value_reader`. Reading the next entry skips unread ones."""
 
 
+def entry_at(keys: ShortKeys, index: int) -> Entry:
+    """Return one of some short keys as an entry."""
+    value = plain_of(keys.value_at(index))
+    return Entry(keys.database, keys.key_at(index), keys.expires_at(index), value, iter(()))
+
+
 class RdbFile:
     """Reads an RDB file once, holding at most one chunk of a value in memory.
 
@@ -83,6 +96,10 @@ class RdbFile:
         self._take_binary_document = take_binary_document
         self._source = Source(b"", file, size_bytes)
         self._key: bytes | None = None
+        self._database = 0
+        self._expires_ms: int | None = None
+        """Of the next key."""
+        self._is_finished = False
         self.passed_over: Counter[str] = Counter()
         """The number of skipped records that are not keys, by kind."""
         self.unread_keys: list[bytes] = []
@@ -102,10 +119,13 @@ class RdbFile:
 
     def entries(self) -> Iterator[Entry]:
         """Yield the keys in the order of the file."""
-        try:
-            yield from self._entries()
-        except RdbError as error:
-            raise self._located(error) from error
+        for found in self._content(False):
+            assert isinstance(found, Entry)
+            yield found
+
+    def content(self) -> Iterator[Entry | ShortKeys]:
+        """Like `entries`, but short keys come together."""
+        return self._content(True)
 
     def _located(self, error: RdbError) -> RdbFileError:
         if isinstance(error, RdbFileError):
@@ -124,42 +144,69 @@ class RdbFile:
             raise RdbFileError("not an RDB file: it must start with REDIS or VALKEY", 0, None)
         return int(magic[1])
 
-    def _entries(self) -> Iterator[Entry]:
-        source = self._source
-        database = 0
-        expires_ms: int | None = None
-        while True:
-            kind = source.take_byte()
-            if kind == Record.END:
-                self._finish()
-                return
-            if kind == Record.DATABASE:
-                database = read_length(source)
-            elif kind == Record.EXPIRY_MS:
-                expires_ms = read_integer(source, 8)
-            elif kind == Record.EXPIRY_SECONDS:
-                expires_ms = read_integer(source, 4) * 1000
-            elif kind >= Record.SLOT:
-                self._pass_over(kind)
-            else:
-                self._key = read_string(source)
-                yield from self._entry(kind, database, self._key, expires_ms)
+    def _content(self, gathers: bool) -> Iterator[Entry | ShortKeys]:
+        while not self._is_finished:
+            keys, entry, failure = ShortKeys(self._database), None, None
+            try:
+                entry = self._next_entry(keys if gathers else None)
+            except RdbError as error:
+                failure = error
+            if len(keys):  # also those just before the damage
+                yield keys
+            if failure is not None:
+                raise self._located(failure) from failure
+            if entry is not None:
+                yield entry
+                for _ in entry.more:
+                    pass
                 self._key = None
-                expires_ms = None
 
-    def _entry(
-        self, kind: int, database: int, key: bytes, expires_ms: int | None
-    ) -> Iterator[Entry]:
+    def _next_entry(self, keys: ShortKeys | None) -> Entry | None:
+        """Read on to a key that `keys` do not take.
+
+        Returns None instead if they are many, or at the end of a database.
+        """
+        source = self._source
+        while keys is None or keys.size_bytes < _GATHERED_BYTES:
+            kind = source.take_byte()
+            if kind < _FIRST_RECORD:
+                key = self._key = read_string(source)
+                expires_ms, self._expires_ms = self._expires_ms, None
+                if not (
+                    keys is not None
+                    and may_be_short(key, expires_ms)
+                    and keys.add(key, expires_ms, read_short_value(kind, source))
+                ):
+                    entry = self._entry(kind, self._database, key, expires_ms)
+                    if entry is not None:
+                        return entry
+                self._key = None
+            elif kind == _EXPIRY_MS:
+                self._expires_ms = read_integer(source, 8)
+            elif kind == Record.EXPIRY_SECONDS:
+                self._expires_ms = read_integer(source, 4) * 1000
+            elif kind == Record.DATABASE:
+                self._database = read_length(source)
+                break
+            elif kind == Record.END:
+                self._is_finished = True
+                self._finish()
+                break
+            else:
+                self._pass_over(kind)
+        return None
+
+    def _entry(self, kind: int, database: int, key: bytes, expires_ms: int | None) -> Entry | None:
         check_dialect(kind, self.version)
         if kind == ValueType.ARRAY:
             self._pass_over_array()
             self._leave_out(ARRAYS, database, key)
-            return
+            return None
         module_type = next_module_type(self._source) if kind == ValueType.MODULE else None
         if module_type is not None and module_type not in BY_MODULE_TYPE:
             self._pass_over_module_data()
             self._leave_out(MODULE_KEYS, database, key)
-            return
+            return None
         parts = read_value(kind, self._source, PART_BYTES)
         try:
             value = next(parts)
@@ -171,14 +218,11 @@ class RdbFile:
                 self._leave_out(BINARY_DOCUMENTS, database, key)
             else:
                 self._take_binary_document(database, key)
-            return
-        parts = self._located_parts(parts)
+            return None
         if is_empty(value):
             self.passed_over[EMPTY_KEYS] += 1
-            return
-        yield Entry(database, key, expires_ms, value, parts)
-        for _ in parts:
-            pass
+            return None
+        return Entry(database, key, expires_ms, value, self._located_parts(parts))
 
     def _leave_out(self, what: str, database: int, key: bytes) -> None:
         if self._is_chosen is None or self._is_chosen(database, key):

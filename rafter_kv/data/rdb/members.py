@@ -47,13 +47,13 @@ def read_text(_kind: int, source: Source, _part_bytes: int) -> Iterator[bytes]:
 
 def read_list(kind: int, source: Source, part_bytes: int) -> Iterator[ListData]:
     """Yield the parts of a list."""
-    for elements in _read_members(kind, source, part_bytes):
+    for elements in read_members(kind, source, part_bytes):
         yield ListData(elements)
 
 
 def read_set(kind: int, source: Source, part_bytes: int) -> Iterator[SetData]:
     """Yield the parts of a set."""
-    for members in _read_members(kind, source, part_bytes):
+    for members in read_members(kind, source, part_bytes):
         if len(set(members)) != len(members):
             raise RdbError("a set has a member twice")
         yield SetData(members)
@@ -64,7 +64,7 @@ def read_hash(kind: int, source: Source, part_bytes: int) -> Iterator[HashData]:
     if kind in EXPIRING_HASHES:
         yield from read_expiring_hash(kind, source, part_bytes)
         return
-    for members in _read_members(kind, source, part_bytes):
+    for members in read_members(kind, source, part_bytes):
         if len(members) % 2:
             raise RdbError("the last field of a hash has no value")
         fields = dict(zip(members[::2], members[1::2], strict=True))
@@ -103,7 +103,7 @@ def _sorted_set(pairs: list[tuple[bytes, float]]) -> SortedSetData:
     return SortedSetData(scores)
 
 
-def _read_members(kind: int, source: Source, part_bytes: int) -> Iterator[list[bytes]]:
+def read_members(kind: int, source: Source, part_bytes: int) -> Iterator[list[bytes]]:
     """Yield pages of members. For a hash, fields and values alternate."""
     unpack = _UNPACKERS.get(kind)
     if unpack is not None:

@@ -15,6 +15,14 @@ _COUNT_UNKNOWN: Final = 0xFFFF
 _SMALL_NUMBERS: Final = [b"%d" % number for number in range(128)]
 
 
+def _unsigned(data: bytes, at: int, size: int) -> int:
+    """Return `int.from_bytes(data[at : at + size], "little")`, which is slower when compiled."""
+    value = 0
+    for index in range(min(at + size, len(data)) - 1, at - 1, -1):
+        value = (value << 8) | data[index]
+    return value
+
+
 def _signed(data: bytes, at: int, size: int) -> bytes:
     if at + size > len(data):
         raise RdbError("a packed number is cut off")
@@ -29,7 +37,7 @@ def _check(kind: str, data: bytes, header_bytes: int, size_bytes: int) -> None:
 
 def _count_max(data: bytes, at: int) -> int:
     """Return after how many elements the count at this offset is certainly wrong."""
-    return len(data) if data[at : at + 2] == b"\xff\xff" else _COUNT_UNKNOWN
+    return len(data) if _unsigned(data, at, 2) == _COUNT_UNKNOWN else _COUNT_UNKNOWN
 
 
 def _check_count(kind: str, told: int, found: int, at: int, end: int) -> None:
@@ -43,7 +51,7 @@ def _check_count(kind: str, told: int, found: int, at: int, end: int) -> None:
 
 def unpack_listpack(data: bytes) -> list[bytes]:
     """Return the elements of a listpack, the form of Redis 7 and of all streams."""
-    _check("listpack", data, 6, int.from_bytes(data[:4], "little"))
+    _check("listpack", data, 6, _unsigned(data, 0, 4))
     found: list[bytes] = []
     at = 6
     end = len(data) - 1
@@ -73,7 +81,7 @@ def unpack_listpack(data: bytes) -> list[bytes]:
         # The length of the element, once more: 7 bits in each byte.
         at += 1 if size < 128 else 2 if size < 16383 else 3 if size < 2097151 else 4
         at += size >= 268435455
-    _check_count("listpack", int.from_bytes(data[4:6], "little"), len(found), at, end)
+    _check_count("listpack", _unsigned(data, 4, 2), len(found), at, end)
     return found
 
 

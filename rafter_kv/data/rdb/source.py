@@ -69,6 +69,19 @@ class Source:
         self._at -= size
         return found
 
+    def ahead(self, size: int) -> Source:
+        """Return a source for a trial, which consumes nothing here and never reads the file.
+
+        It has up to `size` of the next bytes, and decompresses no more. See `catch_up`.
+        """
+        trial = Source(self._data, None, min(self._at + size, self._end), size)
+        trial._at = self._at
+        return trial
+
+    def catch_up(self, trial: Source) -> None:
+        """Consume what the result of `ahead` has."""
+        self._at = trial._at
+
     def expect(self, count: int) -> None:
         """Raise RdbError if fewer than `count` bytes can remain."""
         if self._size_bytes is not None and count > self._size_bytes - self.offset:

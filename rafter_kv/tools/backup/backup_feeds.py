@@ -10,6 +10,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.data.commands.stream_ids import id_text
 from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.short_keys import ShortKeys
 from rafter_kv.data.rdb.values import HashData, Value
 from rafter_kv.data.state.databases import DATABASES
 from rafter_kv.data.state.feed_set import Feed, FeedSet
@@ -25,9 +26,13 @@ class FirstDeadlines:
     def __init__(self) -> None:
         self._first_ms: dict[int, int] = {}
 
-    def watched(self, entry: Entry) -> Entry:
+    def watched(self, entry: Entry | ShortKeys) -> Entry | ShortKeys:
         """Return the entry. Its times are recorded as its parts are read."""
         database = entry.database
+        if isinstance(entry, ShortKeys):
+            if entry.earliest_ms:
+                self._add(database, entry.earliest_ms)
+            return entry
         if entry.expires_ms is not None:
             self._add(database, entry.expires_ms)
         if not isinstance(entry.value, HashData):

@@ -120,7 +120,7 @@ class _Following:
         size_bytes = history.dump.tell()
         history.dump.seek(0)
         file = RdbFile(history.dump, size_bytes, take_binary_document=lambda *_: None)
-        entries = ((entry, entry.database) for entry in file.entries())
+        entries = ((entry, entry.database) for entry in file.content())
         check_entries(entries)
         check_omissions(file, self._may_skip)
         self._has_indexes = INDEXES in file.passed_over

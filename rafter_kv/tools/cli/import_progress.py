@@ -13,10 +13,9 @@ from rafter_kv.terminal.printing import complain
 LINE_SECONDS: Final = 10.0
 """Between two lines."""
 _BAR_SECONDS: Final = 0.1
-_KEYS_BETWEEN_LOOKS: Final = 100
 
 Progress = Callable[[int, int], None]
-"""Receives the number of keys and of bytes read, after each key."""
+"""Receives the number of keys and of bytes read, after each key or run of keys."""
 
 
 def _lines(size_bytes: int | None) -> Progress:
@@ -25,7 +24,7 @@ def _lines(size_bytes: int | None) -> Progress:
 
     def show(keys: int, offset: int) -> None:
         nonlocal shown, shown_keys
-        if not keys % _KEYS_BETWEEN_LOOKS and (seconds := time.monotonic() - shown) >= LINE_SECONDS:
+        if (seconds := time.monotonic() - shown) >= LINE_SECONDS:
             share = f", {offset / size_bytes:.0%} of the file" if size_bytes else ""
             complain(f"{keys:,} keys{share}, {(keys - shown_keys) / seconds:,.0f} keys/s")
             shown, shown_keys = shown + seconds, keys

@@ -15,6 +15,8 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import number_of
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.data.algorithms.patterns import compile_pattern
+from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.short_keys import ShortKeys
 from rafter_kv.terminal.output import escaped
 from rafter_kv.terminal.printing import complain, printable
 from rafter_kv.tools.backup.backup_settings import restore_settings, restore_users
@@ -27,14 +29,15 @@ from rafter_kv.tools.cli.opened_files import Location, fail, opened_input
 from rafter_kv.tools.cli.options import BYTES, Settings, pass_settings
 from rafter_kv.tools.importing.eviction_check import eviction_check
 from rafter_kv.tools.importing.import_check import DATABASES
+from rafter_kv.tools.importing.import_commands import key_count, named, unexpired
 from rafter_kv.tools.importing.importer import Importer
 from rafter_kv.version import RESTORE_CLIENT_NAME
 
 if TYPE_CHECKING:
-    from rafter_kv.data.rdb.file_reader import Entry
     from rafter_kv.data.state.feed_set import FeedSet
     from rafter_kv.tools.archive.archive_replay import RestorePoint
     from rafter_kv.tools.archive.backup_parts import BackupPart
+    from rafter_kv.tools.backup.backup_feeds import FirstDeadlines
     from rafter_kv.tools.backup.backup_file import BackupReader
     from rafter_kv.tools.backup.backup_state import Commands
     from rafter_kv.tools.backup.feed_streams import Trimmed
@@ -277,18 +280,18 @@ class Restoring:
         content = self._read()
         self._content = chain([*islice(content, 1)], content)
 
-    def _read(self) -> Iterator[Entry | Commands]:
+    def _read(self) -> Iterator[Entry | ShortKeys | Commands]:
         from rafter_kv.data.state.databases import Databases
-        from rafter_kv.tools.backup.backup_entries import snapshot_content
+        from rafter_kv.tools.backup.backup_entries import gathered_content
 
         for image in self._source.groups():
             state = Databases()
             self._feeds.append(state.feeds)
-            yield from snapshot_content(image.chunks, image.ahead_ms, state)
+            yield from gathered_content(image.chunks, image.ahead_ms, state)
 
     def run(self, progress: Progress) -> None:
         """Send all that is in a backup. Raises BackupError, OSError and RafterError."""
-        from rafter_kv.tools.backup.backup_entries import is_temporary, may_be_trimmed
+        from rafter_kv.tools.backup.backup_entries import may_be_trimmed
         from rafter_kv.tools.backup.backup_feeds import FirstDeadlines, live_streams, restore_feeds
         from rafter_kv.tools.backup.feed_streams import FeedStreams
 
@@ -303,22 +306,16 @@ class Restoring:
                 if isinstance(found, list):
                     self._load([each for each in found if each not in self._loaded])
                     continue
-                keys += 1
+                keys += key_count(found)
                 progress(keys, self._source.offset)
-                if self._matches is not None and not self._matches(found.key):
+                entry = self._wanted(found, deadlines, streams)
+                if entry is None:
                     continue
-                entry = deadlines.watched(found)
-                is_due = found.expires_ms is not None and found.expires_ms <= time.time() * 1000
-                if is_due or (self._matches is None and is_temporary(found, feeds[-1])):
-                    self._expired += 1
-                elif (found.database, found.key) in streams:
-                    self._kept += 1
-                elif may_be_trimmed(found, feeds[-1]):
+                if isinstance(entry, Entry) and may_be_trimmed(entry, feeds[-1]):
                     last.add(entry)
-                    evictions.add(found, found.database)
                 else:
-                    importer.add(entry, found.database)
-                    evictions.add(found, found.database)
+                    importer.add(entry, entry.database)
+                evictions.add(entry, entry.database)
             importer.finish()
             last.restore()
             importer.outcome.add(last.outcome)
@@ -326,6 +323,29 @@ class Restoring:
             evictions.verify(importer.outcome.failed)
         if self._matches is None:
             restore_feeds(self._connect, feeds, deadlines)
+
+    def _wanted(
+        self, found: Entry | ShortKeys, deadlines: FirstDeadlines, streams: set[tuple[int, bytes]]
+    ) -> Entry | ShortKeys | None:
+        """Return the keys that are to be sent, and count those that have expired or are kept."""
+        from rafter_kv.tools.backup.backup_entries import is_temporary
+
+        chosen = found if self._matches is None else named(found, self._matches)
+        if chosen is None:
+            return None
+        live = unexpired(deadlines.watched(chosen), int(time.time() * 1000))
+        if (
+            self._matches is None
+            and isinstance(live, Entry)
+            and is_temporary(live, self._feeds[-1])
+        ):
+            live = None
+        self._expired += key_count(chosen) - key_count(live)
+        if live is None or not streams:
+            return live
+        wanted = named(live, lambda key: (found.database, key) not in streams)
+        self._kept += key_count(live) - key_count(wanted)
+        return wanted
 
     def _load(self, commands: Commands) -> None:
         """Restore group state; most groups of a backup have the same."""

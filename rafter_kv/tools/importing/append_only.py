@@ -113,6 +113,10 @@ class AppendOnly:
                     parts = _parts(value)
                     yield Entry(number, key, keyspace.deadline_ms(key), next(parts), parts)
 
+    def content(self) -> Iterator[Entry]:
+        """See `RdbFile`. Each key comes alone."""
+        return self.entries()
+
     def _base(
         self, take_binary_document: Callable[[int, bytes], None] | None = None
     ) -> RdbFile | None:

@@ -13,6 +13,7 @@ from typing import Final
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.short_keys import ShortKeys
 from rafter_kv.data.rdb.spool import Spool, spooled
 from rafter_kv.data.rdb.values import HashData
 from rafter_kv.terminal.printing import complain, printable
@@ -68,13 +69,16 @@ class EvictionCheck:
             with connect(0) as client:
                 self._connect = connect if may_evict(client) else None
 
-    def add(self, entry: Entry, database: int) -> None:
-        """Expect a key to exist until it expires."""
+    def add(self, entry: Entry | ShortKeys, database: int) -> None:
+        """Expect keys to exist until they expire."""
         if self._connect is None:
             return
         if database != self._database or len(self._deadlines) >= BATCH_COMMANDS_MAX:
             self._flush()
             self._database = database
+        if isinstance(entry, ShortKeys):
+            self._deadlines |= {entry.key_at(at): entry.expires_at(at) for at in range(len(entry))}
+            return
         value, deadlines = entry.value, [entry.expires_ms]
         if isinstance(value, HashData) and len(value.deadlines) == len(value.fields):
             deadlines.append(max(value.deadlines.values(), default=None))

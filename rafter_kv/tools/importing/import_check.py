@@ -19,6 +19,7 @@ from rafter_kv.data.rdb.file_reader import (
     UNREAD_FILTERS,
     Entry,
 )
+from rafter_kv.data.rdb.short_keys import ShortKeys
 from rafter_kv.data.rdb.values import JsonData
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.terminal.output import escaped
@@ -39,14 +40,17 @@ BYTES_MAX: Final = 512 << 20
 INDEXES_LEFT_OUT: Final = f"not imported: {INDEXES}; create the indexes again with FT.CREATE"
 
 
-def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
+def check_entries(entries: Iterable[tuple[Entry | ShortKeys, int]]) -> None:
     """Read entries with their target databases, and warn of those above the default limits.
 
     Raises RdbError.
     """
     warnings = 0
     for entry, database in entries:
-        longest = _longest_text(entry, database)
+        check_database(database)
+        if isinstance(entry, ShortKeys):
+            continue
+        longest = _longest_text(entry)
         for setting, size, default in (
             ("key_bytes_max", len(entry.key), KEY_BYTES_DEFAULT),
             ("value_bytes_max", longest, VALUE_BYTES_DEFAULT),
@@ -58,7 +62,8 @@ def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
 
 def refusal_of(entry: Entry, database: int) -> str:
     """Read an entry, and return why every cluster refuses it, or "". Raises RdbError."""
-    size = _longest_text(entry, database)
+    check_database(database)
+    size = _longest_text(entry)
     if len(entry.key) > KEY_BYTES_MAX:
         return f"a key of {len(entry.key):,} bytes exceeds the maximum of {KEY_BYTES_MAX:,}"
     if size > BYTES_MAX:
@@ -66,13 +71,17 @@ def refusal_of(entry: Entry, database: int) -> str:
     return ""
 
 
-def _longest_text(entry: Entry, database: int) -> int:
-    """Return the length of a string or document, or of the longest member of a collection."""
+def check_database(database: int) -> None:
+    """Raise RdbError if rafter lacks a database."""
     if database >= DATABASES:
         raise RdbError(
             f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
             "choose others with --db and --to-db"
         )
+
+
+def _longest_text(entry: Entry) -> int:
+    """Return the length of a string or document, or of the longest member of a collection."""
     strings = BY_CLASS[type(entry.value)].strings
     lengths = (max(map(len, strings(part)), default=0) for part in chain([entry.value], entry.more))
     return sum(lengths) if isinstance(entry.value, bytes | JsonData) else max(lengths)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, count
 from typing import Final, TypeAlias
 
+from rafter_kv.data.rdb.file_reader import Entry
 from rafter_kv.data.rdb.payload import dump
+from rafter_kv.data.rdb.short_keys import WORDS_PER_KEY, ShortKeys
 from rafter_kv.data.rdb.values import (
     Value,
 )
@@ -21,6 +23,29 @@ BATCH_BYTES_MAX: Final = 1 << 20
 _KEY_BYTES_MAX: Final = 64 << 10
 """Servers refuse a longer key by default, except from a script."""
 _CALL: Final = b"return redis.pcall(unpack(ARGV))"
+_LOAD_WORDS: Final = 85 * WORDS_PER_KEY
+"""A server divides a longer command, and holds up the pipeline meanwhile."""
+
+
+def key_count(found: Entry | ShortKeys | None) -> int:
+    """Return how many keys a reader has yielded at once."""
+    return len(found) if isinstance(found, ShortKeys) else int(found is not None)
+
+
+def named(
+    found: Entry | ShortKeys, is_chosen: Callable[[bytes], object]
+) -> Entry | ShortKeys | None:
+    """Return the keys whose names are chosen; None if there is none."""
+    if isinstance(found, ShortKeys):
+        return found.named(is_chosen) or None
+    return found if is_chosen(found.key) else None
+
+
+def unexpired(found: Entry | ShortKeys, now_ms: int) -> Entry | ShortKeys | None:
+    """Return what has not expired at a time; None if that is nothing."""
+    if isinstance(found, ShortKeys):
+        return found.unexpired(now_ms) or None
+    return found if found.expires_ms is None or found.expires_ms > now_ms else None
 
 
 def for_key(key: bytes, command: Command) -> Command:
@@ -36,6 +61,12 @@ def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -
         return [b"SET", key, value, *condition, *expiry]
     options = [b"ABSTTL", b"REPLACE"] if replace else [b"ABSTTL"]
     return [b"RESTORE", key, expires_ms or 0, dump(value), *options]
+
+
+def loading(keys: ShortKeys, replace: bool) -> list[Command]:
+    """Return the commands that create short keys. Their replies have a number for each key."""
+    name, words = b"RAFTER.LOAD" if replace else b"RAFTER.LOADNX", keys.words
+    return [[name, *words[at : at + _LOAD_WORDS]] for at in range(0, len(words), _LOAD_WORDS)]
 
 
 def commands_of(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:

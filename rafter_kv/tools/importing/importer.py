@@ -1,7 +1,8 @@
 """Sends the keys of a file to a cluster, in pipelines over several connections.
 
 Each key is created by one idempotent command, so an import survives leader changes and can be
-restarted. A large value is built under a temporary key and then renamed.
+restarted. Short keys share a RAFTER.LOAD. If that fails, each gets a command of its own, as other
+keys do. A large value is built under a temporary key and then renamed.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
-from rafter_kv.data.rdb.file_reader import Entry
+from rafter_kv.data.rdb.file_reader import Entry, entry_at
+from rafter_kv.data.rdb.short_keys import WORDS_PER_KEY, ShortKeys, short_value
 from rafter_kv.data.rdb.values import HashData, JsonData, StreamData, Value
 from rafter_kv.data.types.registry import BY_CLASS
 from rafter_kv.tools.importing.import_commands import (
@@ -35,6 +37,7 @@ from rafter_kv.tools.importing.import_commands import (
     batches,
     commands_of,
     for_key,
+    loading,
     name_beside,
     whole_key,
 )
@@ -49,6 +52,9 @@ _PAUSE_SECONDS: Final = 0.2
 
 FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
 """Errors that every further key would also get."""
+_SHORT_KEYS_MAX: Final = 2048
+_SHORT_BYTES_MAX: Final = 256 << 10
+"""A batch is sent when its short keys reach one of these."""
 _FAILURES_MAX: Final = 10
 _KEY_BYTES: Final = 16
 """The least memory that a key takes beyond its name and value."""
@@ -81,12 +87,37 @@ class ImportCounts:
         self.failures += other.failures[: _FAILURES_MAX - len(self.failures)]
 
 
-@dataclass
 class _Batch:
-    database: int
-    entries: list[Entry] = field(default_factory=list)
-    commands: list[Command] = field(default_factory=list)
-    size_bytes: int = 0
+    """Keys of one database: short ones, and entries with a command for each."""
+
+    def __init__(self, database: int, replace: bool) -> None:
+        self.database = database
+        self.replace = replace
+        self.short = ShortKeys(database)
+        self.entries: list[Entry] = []
+        self.commands: list[Command] = []
+        self.size_bytes = 0
+        """Of the commands."""
+
+    @property
+    def is_full(self) -> bool:
+        return (
+            len(self.short) >= _SHORT_KEYS_MAX
+            or self.short.size_bytes >= _SHORT_BYTES_MAX
+            or len(self.entries) >= BATCH_COMMANDS_MAX
+            or self.size_bytes >= BATCH_BYTES_MAX
+        )
+
+    def add(self, entry: Entry) -> bool:
+        """Add an entry of one part with its own command, unless an argument would be too long."""
+        command = whole_key(entry.key, entry.value, entry.expires_ms, self.replace)
+        lengths = [len(text) for text in command if isinstance(text, bytes)]
+        if max(lengths) > ARGUMENT_BYTES_MAX:
+            return False
+        self.entries.append(changed(entry, more=iter(())))  # `more` belongs to the file's reader
+        self.commands.append(for_key(entry.key, command))
+        self.size_bytes += sum(lengths)
+        return True
 
 
 class _Sender:
@@ -103,6 +134,7 @@ class _Sender:
         self._stopping = stopping
         self._clients: dict[int, Client] = {}
         self._spreading = Spreading(stopping)
+        self._may_load = True
 
     def client(self, database: int) -> Client:
         if database not in self._clients:
@@ -121,7 +153,9 @@ class _Sender:
         """
         outcome = ImportCounts()
         client = self.client(batch.database)
-        existing: list[Entry] = []
+        size_bytes = batch.size_bytes + batch.short.size_bytes
+        size_bytes += _KEY_BYTES * (len(batch.entries) + len(batch.short))
+        existing = self._load(client, batch, outcome)
         left = list(zip(batch.entries, batch.commands, strict=True))
         end = time.monotonic() + PATIENCE_SECONDS
         while left:
@@ -150,9 +184,43 @@ class _Sender:
             left = unsettled
             if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
                 raise failure
-        self._spreading.after_writing(client, batch.size_bytes + _KEY_BYTES * len(batch.entries))
+        self._spreading.after_writing(client, size_bytes)
         self.count_existing(outcome, batch.database, existing)
         return outcome
+
+    def _load(self, client: Client, batch: _Batch, outcome: ImportCounts) -> list[Entry]:
+        """Try once to create the short keys; return those that exist and are to be compared.
+
+        The others that were not created become entries of the batch. Their own commands are
+        repeated, or tell which key is refused and why.
+        """
+        keys, existing = batch.short, []
+        results = self._load_results(client, keys, batch.replace)
+        created = results.count(1)
+        outcome.imported += created
+        for at, result in enumerate(results) if created < len(results) else ():
+            if result == 0 and self.find_differing is None:
+                outcome.existing += 1
+            elif result == 0:
+                existing.append(entry_at(keys, at))
+            elif result != 1:
+                is_added = batch.add(entry_at(keys, at))
+                assert is_added, "it is short"
+        return existing
+
+    def _load_results(self, client: Client, keys: ShortKeys, replace: bool) -> list[object]:
+        """Return the result of RAFTER.LOAD for each key; None where there is none."""
+        results: list[object] = []
+        if self._may_load and len(keys):
+            commands = loading(keys, replace)
+            with contextlib.suppress(Unavailable, UnknownOutcome):
+                for command, reply in zip(commands, client.call_many(commands), strict=True):
+                    count = len(command) // WORDS_PER_KEY
+                    results += reply if isinstance(reply, list) else [None] * count
+                    # Such as for a lower feature level, or a user without the permission.
+                    if isinstance(reply, ServerError) and reply.code not in ("BUSY", "OOM"):
+                        self._may_load = False
+        return results or [None] * len(keys)
 
     def count_existing(self, outcome: ImportCounts, database: int, entries: list[Entry]) -> None:
         """Count entries whose keys exist. If they are compared, those that differ have failed."""
@@ -239,7 +307,7 @@ class Importer:
         )
         for sender in self._senders:
             self._free.put((sender, ImportCounts()))
-        self._batch = _Batch(0)
+        self._batch = _Batch(0, replace)
 
     def __enter__(self) -> Self:
         return self
@@ -250,24 +318,22 @@ class Importer:
         for sender in self._senders:
             sender.close()
 
-    def add(self, entry: Entry, database: int) -> None:
-        """Queue an entry, consuming all its chunks."""
-        second = next(entry.more, None)
-        if second is not None:
-            self._import_parts(entry, database, chain((entry.value, second), entry.more))
-            return
-        command = whole_key(entry.key, entry.value, entry.expires_ms, self._replace)
-        if max(len(text) for text in command if isinstance(text, bytes)) > ARGUMENT_BYTES_MAX:
-            self._import_parts(entry, database, iter((entry.value,)))
-            return
-        batch = self._batch
-        if batch.database != database:
+    def add(self, entry: Entry | ShortKeys, database: int) -> None:
+        """Queue short keys, or an entry, consuming all its chunks."""
+        if self._batch.database != database:
             self._send_batch()
-            batch = self._batch = _Batch(database)
-        batch.entries.append(changed(entry, more=iter(())))  # `more` belongs to the file's reader
-        batch.commands.append(for_key(entry.key, command))
-        batch.size_bytes += sum(len(text) for text in command if isinstance(text, bytes))
-        if len(batch.entries) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
+            self._batch = _Batch(database, self._replace)
+        batch = self._batch
+        if isinstance(entry, ShortKeys):
+            batch.short.extend(entry)
+        elif (second := next(entry.more, None)) is not None:
+            self._import_parts(entry, database, chain((entry.value, second), entry.more))
+        elif not (
+            batch.short.add(entry.key, entry.expires_ms, short_value(entry.value))
+            or batch.add(entry)
+        ):
+            self._import_parts(entry, database, iter((entry.value,)))
+        if batch.is_full:
             self._send_batch()
 
     def finish(self) -> None:
@@ -277,8 +343,8 @@ class Importer:
             self._take_sender()
 
     def _send_batch(self) -> None:
-        batch, self._batch = self._batch, _Batch(self._batch.database)
-        if batch.entries:
+        batch, self._batch = self._batch, _Batch(self._batch.database, self._replace)
+        if batch.entries or len(batch.short):
             self._pool.submit(self._run, self._take_sender(), batch)
 
     def _take_sender(self) -> _Sender:

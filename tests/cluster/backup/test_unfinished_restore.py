@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,7 @@ from tests.kv.tools.backup.backups import image
 from tests.support import warm
 from tests.support.waiting import wait_for
 
-KEYS = 1200
+KEYS = 4200
 REFUSED = (
     "GET a", "SET a b", "DBSIZE", "FLUSHALL", "EVAL x 0", "FUNCTION FLUSH", "XINFO STREAM a",
     "MEMORY USAGE a", "RAFTER.FEED LIST", "SYNC",
@@ -53,16 +53,16 @@ def restore_a_part(cluster: Cluster, backup: str) -> None:
     """Kill a restore that has written some keys, and waits for the end of its input."""
     environment = {**os.environ, "RAFTERCLI_ENDPOINTS": cluster.endpoints}
     reading, writing = os.pipe()
-    os.write(writing, Path(backup).read_bytes()[:-200])
     process = warm.start("rafter_kv.cli", "restore", "-", stdin=reading, environment=environment)
+    os.close(reading)
     try:
+        os.write(writing, Path(backup).read_bytes()[:-200])
         endpoint = Endpoint("127.0.0.1", cluster[1].client_port)
         with Client([endpoint], name=RESTORE_CLIENT_NAME) as client:
             wait_for(lambda: client.call(b"DBSIZE"), "some keys are restored")
     finally:
         process.kill()
         process.wait()
-        os.close(reading)
         os.close(writing)
 
 
@@ -139,6 +139,7 @@ def test_a_restore_fails_on_a_key_that_was_written_before_its_mark(tmp_path: Pat
         process = warm.start(
             "rafter_kv.cli", "restore", "-", stdin=reading, environment=environment
         )
+        os.close(reading)
         try:
             wait_for(
                 lambda: (
@@ -147,9 +148,9 @@ def test_a_restore_fails_on_a_key_that_was_written_before_its_mark(tmp_path: Pat
                 "the restore has found the cluster empty",
             )
             client.set("key:0", "mine")
-            os.write(writing, data[200:])
+            with suppress(BrokenPipeError):  # it may fail before it has read all
+                os.write(writing, data[200:])
         finally:
-            os.close(reading)
             os.close(writing)
         assert process.wait() == 1
         assert cli(cluster, "restore", "--replace", str(tmp_path / "backup")).returncode == 0

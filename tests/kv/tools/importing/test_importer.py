@@ -22,13 +22,19 @@ Reply = Callable[[list[bytes]], object]
 
 
 class _Cluster(Client):
-    """A client whose commands all arrive, in the order of the calls; `reply` answers them."""
+    """A client whose commands all arrive, in the order of the calls; `reply` answers them.
 
-    def __init__(self, database: int, commands: list[list[bytes]], reply: Reply) -> None:
+    Unless it `loads`, it is of a version without RAFTER.LOAD.
+    """
+
+    def __init__(
+        self, database: int, commands: list[list[bytes]], reply: Reply, loads: bool
+    ) -> None:
         super().__init__([Endpoint("nowhere.invalid", 1)])
         self.database = database
         self.commands = commands
         self.reply = reply
+        self.loads = loads
 
     def call(self, *arguments: bytes | str | int, read_only: bool | None = None) -> object:
         (reply,) = self.call_many([arguments])
@@ -37,6 +43,8 @@ class _Cluster(Client):
         return reply
 
     def call_many(self, commands: Sequence[Sequence[bytes | str | int]]) -> list[object]:
+        if not self.loads and commands[0][0] in (b"RAFTER.LOAD", b"RAFTER.LOADNX"):
+            return [ServerError("ERR unknown command")] * len(commands)
         texts = [[b"%d" % self.database, *map(_text, command)] for command in commands]
         self.commands += texts
         return [self.reply(command[1:]) for command in texts]
@@ -47,13 +55,17 @@ def _text(argument: bytes | str | int) -> bytes:
 
 
 def run(
-    entries: Sequence[tuple[int, Entry]], reply: Reply, *, replace: bool = False
+    entries: Sequence[tuple[int, Entry]],
+    reply: Reply,
+    *,
+    replace: bool = False,
+    loads: bool = False,
 ) -> tuple[ImportCounts, list[list[bytes]]]:
     """Import entries; return what became of them and the commands with their databases."""
     commands: list[list[bytes]] = []
 
     def connect(database: int) -> Client:
-        return _Cluster(database, commands, reply)
+        return _Cluster(database, commands, reply, loads)
 
     with Importer(connect, replace=replace) as running:
         for database, each in entries:
@@ -108,6 +120,50 @@ def test_an_error_that_all_keys_would_meet_ends_the_import() -> None:
         run([(0, entry(b"k"))], lambda _: ServerError("OOM command not allowed"))
 
 
+def test_short_keys_share_commands() -> None:
+    entries = [(number // 2500, entry(b"%d" % number)) for number in range(5000)]
+    entries.insert(7, (0, entry(b"long", bytes(9000))))
+    outcome, commands = run(
+        entries, lambda words: [1] * (len(words) // 3) if b"." in words[0] else b"OK", loads=True
+    )
+    assert outcome == ImportCounts(imported=5001)
+    assert [each[1:3] for each in commands if each[1] != b"RAFTER.LOADNX"] == [[b"SET", b"long"]]
+    loaded = [(int(each[0]), key) for each in commands if each[1] != b"SET" for key in each[2::3]]
+    assert sorted(loaded) == sorted((at, each.key) for at, each in entries if each.key != b"long")
+    assert len(commands) < 70
+
+
+def test_a_short_key_that_is_refused_is_sent_alone_for_the_reason() -> None:
+    entries = [(0, entry(key, expires_ms=9)) for key in (b"a", b"b", b"c")]
+    outcome, commands = run(entries, failing([[1, -1, 0], ServerError("ERR no")]), loads=True)
+    assert outcome == ImportCounts(1, 1, 1, [(b"b", "ERR no")])
+    assert commands[1:] == [[b"0", b"SET", b"b", b"value", b"NX", b"PXAT", b"9"]]
+
+
+@pytest.mark.parametrize(
+    ("error", "tries_again"),
+    [
+        (UnknownOutcome("TIMEOUT"), True),
+        (Unavailable("TRYAGAIN"), True),
+        (ServerError("BUSY now"), True),
+        (ServerError("OOM command not allowed"), True),
+        (ServerError("NOPERM User has no permissions to run the command"), False),
+        (ServerError("ERR it needs feature level 8"), False),
+    ],
+)
+def test_the_keys_of_a_shared_command_that_fails_are_sent_one_by_one(
+    monkeypatch: pytest.MonkeyPatch, error: RafterError, tries_again: bool
+) -> None:
+    monkeypatch.setattr(importer, "CONNECTIONS", 1)
+    entries = [(0, entry(b"a")), (0, entry(b"b")), (1, entry(b"c"))]
+    outcome, commands = run(
+        entries, lambda words: b"OK" if words[0] == b"SET" else error, replace=True, loads=True
+    )
+    assert outcome == ImportCounts(imported=3)
+    load = [b"RAFTER.LOAD"]
+    assert [each[1] for each in commands] == [*load, b"SET", b"SET", *load * tries_again, b"SET"]
+
+
 BESIDE = b"rafter-cli-import:0:{k}"
 
 
@@ -133,8 +189,8 @@ def test_a_large_value_gets_its_name_when_it_is_whole() -> None:
 
 
 def test_oversized_values_are_sent_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(importer, "ARGUMENT_BYTES_MAX", 100)
-    for value in (b"x" * 101, ListData([b"x" * 101])):
+    monkeypatch.setattr(importer, "ARGUMENT_BYTES_MAX", 10_000)
+    for value in (b"x" * 10_001, ListData([b"x" * 10_001])):
         outcome, commands = run([(0, entry(b"{k}", value))], lambda _: b"OK", replace=True)
         assert outcome == ImportCounts(imported=1)
         names = [command[1] for command in commands]
