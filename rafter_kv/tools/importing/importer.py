@@ -52,8 +52,8 @@ _PAUSE_SECONDS: Final = 0.2
 
 FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
 """Errors that every further key would also get."""
-_SHORT_KEYS_MAX: Final = 2048
-_SHORT_BYTES_MAX: Final = 256 << 10
+_SHORT_KEYS_MAX: Final = 8192
+_SHORT_BYTES_MAX: Final = 512 << 10
 """A batch is sent when its short keys reach one of these."""
 _FAILURES_MAX: Final = 10
 _KEY_BYTES: Final = 16

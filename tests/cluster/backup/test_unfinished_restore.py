@@ -26,7 +26,7 @@ from tests.kv.tools.backup.backups import image
 from tests.support import warm
 from tests.support.waiting import wait_for
 
-KEYS = 4200
+KEYS = 1200
 REFUSED = (
     "GET a", "SET a b", "DBSIZE", "FLUSHALL", "EVAL x 0", "FUNCTION FLUSH", "XINFO STREAM a",
     "MEMORY USAGE a", "RAFTER.FEED LIST", "SYNC",
@@ -34,13 +34,13 @@ REFUSED = (
 
 
 def write_backup(path: Path, moment_ms: int = 1_700_000_000_123) -> str:
-    """Write two groups, each with more keys than a batch of the restore, and a list of jobs."""
+    """Write two groups, each with more data than a batch of the restore, and a list of jobs."""
     with path.open("wb") as file:
         writer = BackupWriter(file, Header(moment_ms, 2, "0.8.0"))
         for group in (1, 2):
             databases = Databases()
             for number in range(group - 1, KEYS - 2, 2):
-                run(databases.first, b"SET key:%d %b" % (number, os.urandom(8).hex().encode()))
+                run(databases.first, b"SET key:%d %b" % (number, os.urandom(600).hex().encode()))
             run(databases.first, b"RPUSH jobs:%d job" % group)
             writer.begin_group(group, 0)
             for chunk in image(databases):
