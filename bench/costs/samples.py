@@ -96,7 +96,6 @@ SAMPLES = [
          "MSETEX 2 {k} 1000 {o} 1000 EX 90000", "DELIFEQ {k} 1000; SET {k} 1000",
          "DELEX {k} IFEQ 1000; SET {k} 1000", "INCR {k}", "DECR {k}", "INCRBY {k} 5",
          "DECRBY {k} 5", "INCRBYFLOAT {k} 1.5", "DEL {k}; SET {k} 1000", "UNLINK {k}; SET {k} 1000",
-         "RAFTER.LOAD {k} 0 $1000 {o} 0 $1000", "RAFTER.LOADNX {k} 0 $1 {o} 0 $1",
          "RESTORE copy 0 {dump} REPLACE", "RESTORE-ASKING copy 0 {dump} REPLACE"),
     *_of("string", FEW,
          "STRLEN {k}", "GETRANGE {k} {n} {n9}", "SUBSTR {k} {n} {n9}", "SETRANGE {k} {n} abc",
