@@ -42,7 +42,7 @@ class KvRouting(RoutingHost):
             shard_counts=self.registry,
             now_seconds=self._loop.time,
             schedule=self.scheduler.schedule,
-            end_wave=self.router.end_wave,
+            hurry=self.router.hurry,
         )
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
 

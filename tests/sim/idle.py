@@ -20,7 +20,9 @@ TIMEOUT_SECONDS = TIMEOUT_TICKS * TICK_SECONDS
 
 
 @contextmanager
-def running(seed: int, *, sleeps: bool = True, first_leader: str = "spread") -> Iterator[Cluster]:
+def running(
+    seed: int, *, sleeps: bool = True, first_leader: str = "spread", batches_max: int = 0
+) -> Iterator[Cluster]:
     """Run three nodes that nobody asks anything, until their groups sleep, if they do."""
     world = World(seed)
     with determined_by(world):
@@ -31,6 +33,8 @@ def running(seed: int, *, sleeps: bool = True, first_leader: str = "spread") -> 
             "raft.first_leader": first_leader,
             "peer.idle_seconds": 10.0,
         }
+        if batches_max:
+            settings["raft.batches_in_flight_max"] = batches_max
         plan = dataclasses.replace(
             plan, nodes=3, replication=3, groups=GROUPS, tick_milliseconds=50,
             election_timeout_ticks=TIMEOUT_TICKS, delay_seconds=(50e-6, 500e-6),

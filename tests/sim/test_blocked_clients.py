@@ -69,6 +69,15 @@ def cluster() -> Iterator[Cluster]:
         yield started
 
 
+@pytest.fixture
+def slow_cluster() -> Iterator[Cluster]:
+    """Return a cluster with slow disks, and with the default number of batches in flight."""
+    with running(1, batches_max=1) as started:
+        for node in started.nodes.values():
+            node.disk.sync_seconds = (0.005, 0.005)
+        yield started
+
+
 def let_pass(cluster: Cluster, seconds: float) -> None:
     cluster.world.run_until(cluster.world.now + seconds)
 
@@ -386,8 +395,9 @@ def test_a_pipeline_with_blocking_commands_gets_the_replies_of_single_commands(
     ],
 )
 def test_a_push_shares_its_log_entry_with_the_pop_of_an_idle_worker(
-    cluster: Cluster, taking: str, feeding: str
+    slow_cluster: Cluster, taking: str, feeding: str
 ) -> None:
+    cluster = slow_cluster
     key = keys_led_by(cluster, 1)[0]
     Client(cluster, 1, f"XGROUP CREATE {{{key}}}s g $ MKSTREAM")
     for workers_node, producers_node in (1, 1), (1, 2), (2, 1), (2, 2), (2, 3):
@@ -415,7 +425,8 @@ def test_a_push_that_leaves_no_member_ends_no_wait(cluster: Cluster) -> None:
     assert (first.replies, second.replies) == ([[key.encode(), b"a"]], [[key.encode(), b"b"]])
 
 
-def test_a_push_does_not_wait_long_for_a_worker_that_hangs(cluster: Cluster) -> None:
+def test_a_push_does_not_wait_long_for_a_worker_that_hangs(slow_cluster: Cluster) -> None:
+    cluster = slow_cluster
     key = keys_led_by(cluster, 1)[0]
     Client(cluster, 2, f"BRPOP {key} 0")
     producer = Client(cluster, 1)

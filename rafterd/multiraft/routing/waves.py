@@ -41,10 +41,6 @@ class BatchSender:
         """Whether `form_batches` would look at any group."""
         raise NotImplementedError
 
-    def end_wave(self) -> None:
-        """Let the next wave begin without an answer, since a leader may be waiting for it."""
-        self.newest_answered = self.newest_ticket
-
     def form_batches(self) -> None:
         """Form batches and send those that can be sent."""
         raise NotImplementedError

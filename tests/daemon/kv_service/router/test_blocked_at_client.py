@@ -71,7 +71,7 @@ class Side:
             shard_counts=self,
             now_seconds=lambda: self.now_seconds,
             schedule=lambda: None,
-            end_wave=lambda: None,
+            hurry=lambda _group: None,
         )
 
     def shard_count(self, _node: int) -> int:
