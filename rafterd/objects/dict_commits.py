@@ -15,7 +15,7 @@ import rafterd.objects.deadlines as deadlines
 from rafterd.library.api.errors import NotExecuted
 from rafterd.objects.classes import version
 from rafterd.objects.deadlines import Name, Seconds
-from rafterd.objects.dict_state import PAGE_BYTES_MAX, DictState, Event, Position
+from rafterd.objects.dict_state import PAGE_BYTES_MAX, DictState, Entry, Event, Position
 from rafterd.objects.errors import HistoryLost, InvalidArgument
 from rafterd.objects.log_time import now
 from rafterd.objects.methods import command, new_in_release, query, timer
@@ -144,7 +144,7 @@ class DictState2(DictState):
             if value is None:
                 self.delete(key)
             elif index in kept and key in self.entries:
-                self.entries[key] = value, self.entries[key][1]
+                self.entries[key] = Entry(value, self.entries[key].deadline)
                 self._record(key, value, is_expired=False)
             else:
                 self._store(key, value, ttl, expirations_max=0)
@@ -190,7 +190,7 @@ class DictState2(DictState):
         """Return the seconds that a key has left. The log's time stands still in an idle group."""
         if self.get(key) is None:
             return None
-        return max(0.0, self.entries[key][1] - max(now(), wall_seconds()))
+        return max(0.0, self.entries[key].deadline - max(now(), wall_seconds()))
 
     @query
     def remembered(self, key: Name) -> bytes | None:
@@ -244,7 +244,7 @@ class DictState2(DictState):
     def _keys_under(self, prefix: str) -> list[str]:
         keys, seconds = self.keys.between(prefix, prefix, lambda key: key[: len(prefix)]), now()
         if deadlines.count_due(self.expiring):
-            return [key for key in keys if self.entries[key][1] > seconds]
+            return [key for key in keys if self.entries[key].deadline > seconds]
         return keys
 
     def _end_of_commit(self, revision: int) -> int:

@@ -11,7 +11,7 @@ from rafterd.objects.errors import HistoryLost
 from rafterd.objects.log_time import now
 from rafterd.objects.methods import command, query, timer
 from rafterd.objects.ordered import Ordered
-from rafterd.objects.shapes import Value
+from rafterd.objects.shapes import Row, Value
 
 Event: TypeAlias = tuple[str, bytes | None, bool]
 """A key, its new value, and whether it has expired."""
@@ -25,6 +25,13 @@ PAGE_MAX: Final = 2000
 PAGE_BYTES_MAX: Final = 1 << 20
 
 
+class Entry(Row, frozen=True):
+    """A value, and the time at which it expires."""
+
+    value: bytes
+    deadline: float
+
+
 def _size(key: str, value: bytes | None) -> int:
     return len(key) + len(value or b"")
 
@@ -32,7 +39,7 @@ def _size(key: str, value: bytes | None) -> int:
 class DictState:
     """The replicated class behind `Dict`, without transactions. Its values are bytes."""
 
-    entries: dict[str, tuple[bytes, float]] = {}
+    entries: dict[str, Entry] = {}
     keys: Ordered[str] = Ordered()
     expiring: Ordered[tuple[float, str]] = Ordered()
     last_revision: int = 0
@@ -72,8 +79,8 @@ class DictState:
 
     @query
     def get(self, key: Name) -> bytes | None:
-        value, deadline = self.entries.get(key, (None, 0.0))
-        return value if deadline > now() else None
+        entry = self.entries.get(key)
+        return entry.value if entry is not None and entry.deadline > now() else None
 
     @query
     def size(self) -> int:
@@ -148,21 +155,21 @@ class DictState:
     def _store(self, key: str, value: bytes, ttl: float | None, *, expirations_max: int) -> None:
         if (old := self.entries.get(key)) is None:
             self.keys.add(key)
-        elif old[1] < math.inf:
-            self.expiring.discard((old[1], key))
-        self.entries[key] = value, math.inf if ttl is None else now() + ttl
+        elif old.deadline < math.inf:
+            self.expiring.discard((old.deadline, key))
+        self.entries[key] = Entry(value, math.inf if ttl is None else now() + ttl)
         if ttl is not None:
             self._expire(expirations_max)
-            deadlines.add(self.expiring, self.entries[key][1], key)
+            deadlines.add(self.expiring, self.entries[key].deadline, key)
         self._record(key, value, is_expired=False)
 
     def _expire_key(self, key: str) -> None:
         entry = self.entries.get(key)
-        if entry is not None and entry[1] < math.inf and entry[1] <= now():
+        if entry is not None and entry.deadline < math.inf and entry.deadline <= now():
             self._remove(key, is_expired=True)
 
     def _remove(self, key: str, *, is_expired: bool) -> None:
-        self.expiring.discard((self.entries.pop(key)[1], key))
+        self.expiring.discard((self.entries.pop(key).deadline, key))
         self.keys.discard(key)
         self._record(key, None, is_expired=is_expired)
 

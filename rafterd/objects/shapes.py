@@ -62,6 +62,13 @@ def type_hints(owner: Any) -> dict[str, Any]:
         ) from None
 
 
+class Row(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Stands for a tuple of plain values in the state of a ready type, and is stored as one.
+
+    The garbage collector visits no dict of these. It would visit every item of a dict of tuples.
+    """
+
+
 class Shape:
     """The structure of a type. Raises TypeError if msgspec cannot encode it.
 
@@ -136,8 +143,7 @@ class Shape:
         return not is_container or all(self.has_defaults(each, added) for each in items)
 
     def _describe(self, kind: Any, within: tuple[type, ...]) -> str:
-        if isinstance(kind, kinds.Metadata):
-            return self._describe(kind.type, within)
+        kind = _as_stored(kind)
         if isinstance(kind, kinds.CustomType):
             if hasattr(kind.cls, "model_validate_json"):
                 self.has_models, self.is_immutable = True, False
@@ -183,6 +189,15 @@ class Shape:
         if isinstance(kind, kinds.NamedTupleType) or getattr(kind, "array_like", False):
             return "row", parts
         return "record", sorted(parts)
+
+
+def _as_stored(kind: Any) -> Any:
+    """Return the description of a type without its metadata, and a `Row` as a tuple."""
+    while isinstance(kind, kinds.Metadata):
+        kind = kind.type
+    if isinstance(kind, kinds.StructType) and issubclass(kind.cls, Row):
+        return kinds.TupleType(tuple(each.type for each in kind.fields))
+    return kind
 
 
 def _optional(cls: type, kind: Any) -> list[tuple[type, str]]:

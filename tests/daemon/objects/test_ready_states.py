@@ -1,5 +1,6 @@
 """The classes behind the ready types, at times that the tests set."""
 
+import gc
 import math
 
 import pytest
@@ -14,6 +15,8 @@ from rafterd.objects import (
     deadlines,
     dict_state,
 )
+from rafterd.objects.classes import version_of
+from rafterd.objects.fields import Field
 from tests.daemon.objects.kit import Replica
 
 
@@ -87,3 +90,15 @@ def test_a_message_returns_to_its_place_until_it_is_acknowledged():
     assert call(QueueState.size) == (1, 1)
     assert call(QueueState.nack, 2, 1)
     assert [call(QueueState.take, 5) for _ in "abc"] == [(2, 2, b"b"), (3, 1, b"c"), None]
+
+
+def test_a_dict_stores_its_entries_as_tuples_and_hides_them_from_the_garbage_collector():
+    call = Replica(DictState)
+    call(DictState.set, "a", b"v")
+    call.restart()
+    call(DictState.set, "b", b"w")
+    entries, field = call.machine.state.entries, version_of(DictState).fields["entries"]
+    plain = Field(dict[str, tuple[bytes, float]], "entries")
+    stored = plain.parts({"a": (b"v", math.inf), "b": (b"w", math.inf)}, None)
+    assert (field.shape.text, [*field.parts(entries, None)]) == (plain.shape.text, [*stored])
+    assert not any(map(gc.is_tracked, entries.values()))
