@@ -4,7 +4,7 @@ from typing import Final
 
 from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import Trait
-from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer, require_integer
+from rafter_kv.data.commands.arguments import INTEGER_MAX, require_integer
 from rafter_kv.data.commands.bitmaps import parse_bit_offset
 from rafter_kv.data.commands.declare import GROW, READ_FAST, data_commands
 from rafter_kv.data.commands.limit_errors import with_string_limit
@@ -20,6 +20,9 @@ from rafter_kv.data.state.string_limit import (
 from rafter_kv.results import SYNTAX_ERROR, Arguments, CommandError, Result
 
 _PER_STEP: Final = "O(1) for each subcommand."
+_NAMES: Final = {name: name for name in (b"GET", b"SET", b"INCRBY")}
+_SIGNED_WIDTHS: Final = {b"i%d" % width: width for width in range(1, 65)}
+_UNSIGNED_WIDTHS: Final = {b"u%d" % width: width for width in range(1, 64)}
 
 command: Final = data_commands(group="bitmap")
 
@@ -41,7 +44,7 @@ def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
     words, overflow = as_list(arguments), b"WRAP"
     at = 2
     while at < len(words):
-        name, left = words[at].upper(), len(words) - at - 1
+        name, left = _NAMES.get(words[at]) or words[at].upper(), len(words) - at - 1
         if name == b"OVERFLOW" and left:
             overflow = words[at + 1].upper()
             if overflow not in (b"WRAP", b"SAT", b"FAIL"):
@@ -49,7 +52,7 @@ def _parse(arguments: Arguments, bytes_max: int) -> list[_Step]:
             at += 2
             continue
         is_read = name == b"GET"
-        if left < (2 if is_read else 3) or name not in (b"GET", b"SET", b"INCRBY"):
+        if left < (2 if is_read else 3) or name not in _NAMES:
             raise CommandError(SYNTAX_ERROR)
         step = _Step(name, words[at + 1], overflow)
         step.offset = parse_bit_offset(words[at + 2], bytes_max, step.width)
@@ -72,8 +75,8 @@ def written_length(arguments: Arguments) -> int:
 def _parse_type(text: bytes) -> tuple[bool, int]:
     """Return whether integers of a type such as i16 or u8 have a sign, and their width in bits."""
     is_signed = text.startswith(b"i")
-    width = parse_integer(text[1:]) if is_signed or text.startswith(b"u") else None
-    if width is None or not 1 <= width <= (64 if is_signed else 63):
+    width = (_SIGNED_WIDTHS if is_signed else _UNSIGNED_WIDTHS).get(text)
+    if width is None:
         raise CommandError(
             "-ERR Invalid bitfield type. Use something like i16 u8. "
             "Note that u64 is not supported but i64 is."
@@ -98,7 +101,9 @@ def _fit(value: int, step: _Step) -> int | None:
 def _window(value: Text, step: _Step) -> tuple[int, int, int]:
     """Return the offset of the bytes around a field, their integer value, and the field's shift."""
     begin, end = step.offset >> 3, (step.offset + step.width + 7) >> 3
-    number = int.from_bytes(part_of(value, begin, end).ljust(end - begin, b"\0"), "big")
+    number, part = 0, part_of(value, begin, end)
+    for at in range(end - begin):  # natively for most fields, unlike `int.from_bytes`
+        number = (number << 8) | (part[at] if at < len(part) else 0)
     return begin, number, 8 * end - step.offset - step.width
 
 
@@ -138,8 +143,8 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         # As in Redis the string has space for all fields, also for those that overflow.
         keyspace.write_part(key, text, length - 1, b"\0")
     results: list[Result] = []
+    value = keyspace.take_text(key, now_ms) or b""
     for step in steps:
-        value = keyspace.take_text(key, now_ms) or b""
         old = _read(value, step)
         if step.name == b"GET":
             results.append(old)
@@ -154,6 +159,7 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if new != old:
             begin, patch = _patch(value, step, new)
             keyspace.write_part(key, value, begin, patch)
+            value = keyspace.take_text(key, now_ms) or b""
     if is_written:
         keyspace.notify(b"setbit", key)
     return results
