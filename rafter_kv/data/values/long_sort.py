@@ -111,7 +111,7 @@ def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
 
 def sort_at_once(items: list[Any]) -> None:
     """Sort a short list."""
-    if len(items) > _FEW and isinstance(items[0], tuple):
+    if len(items) > _FEW and _is_keyed(items[0]):
         items.sort(key=_FIRST)  # which compares much faster than a tuple; only ties are left
     items.sort()
 
@@ -133,11 +133,11 @@ def sort_incrementally(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     borders = yield from _borders(parts, count, min(borders_max, 2 * count // at_once_max))
     # Partitions: below the first pivot, equal to it, between it and the second, and so on.
     places: list[list[list[Any]]] = [[[]] for _ in range(2 * len(borders) + 1)]
-    scores = [border[0] for border in borders if _is_scored(border)]
+    firsts = [border[0] for border in borders if _is_keyed(border)]
     parts.reverse()
     while parts:
         part = parts.pop()
-        _distribute(part, borders, scores, places)
+        _distribute(part, borders, firsts, places)
         yield len(part)
     result: list[list[Any]] = []
     for at, place in enumerate(places):
@@ -148,18 +148,28 @@ def sort_incrementally(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     return result
 
 
+def _is_keyed(item: object) -> bool:
+    """Return whether an item is a tuple whose first part is a key, and not just a flag."""
+    return isinstance(item, tuple) and isinstance(item[0], float | bytes)
+
+
 def _is_scored(item: object) -> bool:
     """Return whether an item, and so every other, is a tuple that begins with a float."""
     return isinstance(item, tuple) and isinstance(item[0], float)
 
 
 def _distribute(
-    items: list[Any], borders: list[Any], scores: list[float], places: list[list[list[Any]]]
+    items: list[Any], borders: list[Any], firsts: list[Any], places: list[list[list[Any]]]
 ) -> None:
-    """Append each item to its partition. `scores` are the scores of the pivots, if any."""
-    numbers = vec[float](scores)
+    """Append each item to its partition. `firsts` are the keys of the pivots, if any."""
+    scores = vec[float](firsts if _is_scored(borders[0]) else [])
     for item in items:
-        number = _place_by_score(numbers, item[0]) if scores else -1
+        number = -1
+        if len(scores):
+            number = _place_by_score(scores, item[0])
+        elif firsts:
+            at = bisect_left(firsts, item[0])
+            number = -1 if at < len(firsts) and firsts[at] == item[0] else 2 * at
         if number < 0:
             at = bisect_left(borders, item)
             number = 2 * at + 1 if at < len(borders) and borders[at] == item else 2 * at

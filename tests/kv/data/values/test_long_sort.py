@@ -8,7 +8,7 @@ from rafter_core.slices import STEPS_PER_TURN, finish
 from rafter_kv.data.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_incrementally
 
 COUNT = 40_000
-Item = tuple[float, bytes] | int
+Item = tuple[float, bytes] | tuple[bytes, int] | int
 
 
 @pytest.mark.parametrize(
@@ -17,6 +17,7 @@ Item = tuple[float, bytes] | int
         lambda at: (at * 7919 % 1009, b"%d" % at),
         lambda at: at * 7919 % COUNT,
         lambda at: (at * 7919 % 1009 / 2, b"%d" % (at % 7)),
+        lambda at: (b"%d" % (at * 7919 % 1009), -at),
         lambda at: at,
         lambda at: -at,
         lambda at: at % 3,
