@@ -22,7 +22,7 @@ def test_long_values_and_many_arguments_arrive_whole_however_they_are_cut() -> N
         (connection,) = server.front_end.clients.connections.values()
         assert isinstance(connection, RespConnection)
         for _ in range(12):
-            requests, replies = [], []
+            requests, replies = list[bytes](), list[bytes]()
             for _ in range(8):
                 value = b"\r\n*1\r\n$3\r\n" * random.choice([0, 1, 819, 3000, 30_000])
                 keys = [b"missing"] * random.choice([1, 70, 200])
