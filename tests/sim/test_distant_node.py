@@ -131,6 +131,7 @@ def test_excerpts_of_a_distant_value_take_few_round_trips() -> None:
     trips = {
         "SINTER {a}few {b}few": 4,
         "SINTER {a}few {b}many": 4,
+        "SUNION {a}few {b}many": 4,
         "SINTERCARD 2 {a}many {b}many LIMIT 1": 5,
         "GEOSEARCHSTORE b {a}geo FROMLONLAT 9 9 BYRADIUS 90 km COUNT 1 ANY": 5,
     }

@@ -56,8 +56,8 @@ class CopiedValues(Base):
         """By database and key."""
         self.built: dict[tuple[int, bytes], tuple[Callable[[], Value | None], int]] = {}
         """The values that came without a dump: what makes each, and its deadline or 0."""
-        self.strings: dict[tuple[int, bytes], bytes | None] = {}
-        """The strings that are only read, without their deadlines. None counts as absent."""
+        self.strings: dict[bytes, bytes | None] = {}
+        """The strings that a SORT looks up, in its only database. None counts as absent."""
         self.missing: dict[tuple[int, bytes], None] = {}
         """Keys that were assumed absent because they were not fetched."""
 
@@ -115,9 +115,9 @@ class CopiedValues(Base):
         return found
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        if key in self.strings:
+            return self.strings[key], None
         name = database, key
-        if name in self.strings:
-            return self.strings[name], None
         if name in self._ready:
             return self._ready.pop(name)
         if name in self.built:

@@ -155,24 +155,24 @@ class Excerpts:
             reads = self._reads()
         except CommandError:
             return []
-        names: dict[tuple[int, bytes], None] = {}
+        names: dict[bytes, None] = {}
         source, _ = self._copied.peek(self._database, self.command[1], now_ms)
         for keys in reads.keys_for(source):
             for key in keys:
                 if key not in self._types:
-                    names[self._database, key] = None
+                    names[key] = None
             self._fiber.spend(len(keys))
             if len(names) > count_max:
                 break
-        return [*names]
+        return [(self._database, key) for key in names]
 
     def _ask(self, commands: Iterable[list[bytes]]) -> list[Any]:
         return self._ask_in(self._database, commands)
 
     def _peek(self, keys: list[bytes]) -> None:
         names, name = [PEEK, b"TYPE"], self._spec.name
-        if name[1:].startswith((b"INTER", b"DIFF")):  # saves `_sizes` a round trip
-            names.append(name[:1] + b"CARD")
+        if name[1:].startswith((b"INTER", b"DIFF")) or name.startswith(b"SUNION"):
+            names.append(name[:1] + b"CARD")  # which saves `_sizes` a round trip
         found = self._ask([each, key] for key in keys for each in names)
         for at, key in enumerate(keys):
             answers = found[len(names) * at : len(names) * (at + 1)]
@@ -267,7 +267,7 @@ class Excerpts:
     # Sets -------------------------------------------------------------------------------------
 
     def _sizes(self, keys: list[bytes]) -> list[int]:
-        sets = [key for key in keys if key not in self._counts]  # of a union, or among sorted sets
+        sets = [key for key in keys if key not in self._counts]  # among sorted sets
         self._counts.update(zip(sets, self._ask([b"SCARD", key] for key in sets), strict=True))
         return [self._counts[key] for key in keys]
 
@@ -457,13 +457,13 @@ class Excerpts:
         if names:
             mget = [b"MGET", *names]
             for at, text in enumerate(self._array(self._execute(database, _MGET, mget))):
-                copied.strings[database, names[at]] = text
+                copied.strings[names[at]] = text
         if reads.fields:
-            hashes = [k for k in keys if copied.strings.setdefault((database, k), None) is None]
+            hashes = [k for k in keys if copied.strings.setdefault(k, None) is None]
             hashes = [key for key in hashes if reads.may_get_fields(key)]
             for at, reply in enumerate(self._ask([b"HMGET", key, *reads.fields] for key in hashes)):
                 if reply != WRONG_TYPE:
-                    del copied.strings[database, hashes[at]]
+                    del copied.strings[hashes[at]]
                     self._types[hashes[at]] = _HASH
                     self._put(hashes[at], reads.fields, self._array(reply))
 
