@@ -30,7 +30,12 @@ OPERATIONS_GUIDES = (
 )  # fmt: skip
 USER_OF_THE_UNIT = 60000
 RUN_HERE = re.compile(r'\bexample\("(\w+)", "([^"]+)"\)')
-SAMPLE_OUTPUT = (("monitoring", "Degraded:"), ("monitoring", "ts="), ("recovery", "log shard="))
+SAMPLE_OUTPUT = (
+    ("monitoring", "Degraded:"),
+    ("monitoring", "Keys that"),
+    ("monitoring", "ts="),
+    ("recovery", "log shard="),
+)
 
 needs_redis_cli = pytest.mark.skipif(
     shutil.which("redis-cli") is None, reason="redis-cli is not installed"

@@ -38,6 +38,7 @@ from tests.transport.tls_support import Authority
 StartShard = Callable[..., ForkedShard]
 TICKS_WORD = COUNTER_WORDS - 1
 """A word of the shard that nothing else uses: the tests count ticks in it."""
+assert Counter.SIZE <= TICKS_WORD, "raise COUNTER_WORDS"
 
 
 @pytest.fixture

@@ -50,7 +50,7 @@ def test_a_wiped_node_that_votes_is_detected(monkeypatch) -> None:
     monkeypatch.setattr(Catalog, "merge_trust", lambda *_: False)
     monkeypatch.setattr(Gossip, "is_trusted", lambda *_: True)
     with pytest.raises(SimulationFailed, match="loses its disk"):
-        simulate(Store, commands, seeds=range(10), faults=[Fault.DISK_LOSS, Fault.CRASH])
+        simulate(Store, commands, seeds=range(30), faults=[Fault.DISK_LOSS, Fault.CRASH])
 
 
 @pytest.mark.slow
