@@ -126,8 +126,9 @@ def splitting(
         return split
     split = Split(SPLIT_BY_KEYS[spec.routing])
     end = _end_of_keys(spec, command)
-    for begin in range(spec.first_key, end, ARGUMENTS_PER_PART_MAX):
-        keys = command[begin : min(begin + ARGUMENTS_PER_PART_MAX, end) : spec.key_step]
+    size = ARGUMENTS_PER_PART_MAX // spec.key_step * spec.key_step  # each page begins with a key
+    for begin in range(spec.first_key, end, size):
+        keys = command[begin : min(begin + size, end) : spec.key_step]
         split.add_keys(spec, command, [group_by_slot[slot_of(key)] for key in keys])
         yield 2 * len(keys)
     return split

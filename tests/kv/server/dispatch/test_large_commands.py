@@ -65,6 +65,17 @@ def test_many_keys_of_several_groups_are_set_in_one_transaction_or_not_at_all() 
         assert client.command(b"EXISTS", b"new") == b":0\r\n"
 
 
+@pytest.mark.parametrize("groups", [1, GROUPS])
+def test_many_keys_with_two_arguments_each_reach_their_groups(groups: int) -> None:
+    words = [word for key in KEYS[:300] for word in (key, b"0", b"$" + key)]
+    with serving(FakeFrontEnd(groups)) as server, RawClient(server.port) as client:
+        client.command(b"SET", KEYS[200], KEYS[200])
+        outcomes = b":1\r\n" * 200 + b":0\r\n" + b":1\r\n" * 99
+        assert client.command(b"RAFTER.LOADNX", *words) == b"*300\r\n" + outcomes
+        for key in KEYS[:300]:
+            assert client.command(b"GET", key) == b"$%d\r\n%b\r\n" % (len(key), key)
+
+
 def test_msetnx_of_many_keys_sets_all_or_none() -> None:
     pairs = [argument for number in range(COUNT) for argument in (b"{t}%d" % number, b"v")]
     with serving() as server, RawClient(server.port) as client:
