@@ -303,7 +303,7 @@ class PackedBucket(Bucket):
         return packed_array.find(self.data, self.begin, name, self.has_values)
 
     def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
-        if len(member) > len(self.data):
+        if len(member) > IN_PLACE_BYTES_MAX:  # not `len(data)`: numbers are stored in binary
             return None
         name = item_for(self.data, member)
         at = self._find(name)
@@ -328,7 +328,7 @@ class PackedBucket(Bucket):
         return old
 
     def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
-        if len(member) > len(self.data):
+        if len(member) > IN_PLACE_BYTES_MAX:  # not `len(data)`: numbers are stored in binary
             return None
         data, name = self.data, item_for(self.data, member)
         at = self._find(name)

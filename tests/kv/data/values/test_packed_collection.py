@@ -3,7 +3,10 @@ import tracemalloc
 import pytest
 
 from rafter_kv.data.values.hash_value import HashValue
+from rafter_kv.data.values.packed_array import OF_SCORES, OF_TABLE, as_dense, encode
 from rafter_kv.data.values.packed_collection import MEMBERS_MAX, pack, type_of
+from rafter_kv.data.values.set_value import SetValue
+from rafter_kv.data.values.sorted_set import SortedSet
 
 
 def hash_of(count: int, size_bytes: int = 8) -> HashValue:
@@ -37,3 +40,21 @@ def test_a_hash_of_100_short_fields_takes_less_than_3_kilobytes() -> None:
     tracemalloc.stop()
     assert all(packed)
     assert used < 100 * 3000
+
+
+@pytest.mark.parametrize("length", range(13, 21))
+@pytest.mark.parametrize("cls", [HashValue, SetValue, SortedSet])
+def test_a_number_is_found_in_an_array_that_is_shorter_than_its_digits(
+    cls: type[HashValue | SetValue | SortedSet], length: int
+) -> None:
+    kept, other = b"1" * length, b"2" * length
+    values = {HashValue: [b"1"], SetValue: [], SortedSet: [1.0]}[cls]
+    whole = cls()
+    whole.take_part([1, kept, *values, other, *values])
+    array = as_dense(encode(next(whole.image_parts())), OF_SCORES if cls is SortedSet else OF_TABLE)
+    value = cls()
+    assert value.take_array(array)
+    assert value.remove(other)
+    assert value.table.get(kept) is not None
+    assert value.remove(kept)
+    assert len(value) == 0
