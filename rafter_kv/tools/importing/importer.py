@@ -156,7 +156,20 @@ class _Sender:
         size_bytes = batch.size_bytes + batch.short.size_bytes
         size_bytes += _KEY_BYTES * (len(batch.entries) + len(batch.short))
         existing = self._load(client, batch, outcome)
-        left = list(zip(batch.entries, batch.commands, strict=True))
+        # The client's timeout covers a whole pipeline, and a comparison holds all its values.
+        single = list(zip(batch.entries, batch.commands, strict=True))
+        for at in range(0, len(single), BATCH_COMMANDS_MAX):
+            existing += self._create(client, single[at : at + BATCH_COMMANDS_MAX], outcome)
+        self._spreading.after_writing(client, size_bytes)
+        for at in range(0, len(existing), BATCH_COMMANDS_MAX):
+            self.count_existing(outcome, batch.database, existing[at : at + BATCH_COMMANDS_MAX])
+        return outcome
+
+    def _create(
+        self, client: Client, left: list[tuple[Entry, Command]], outcome: ImportCounts
+    ) -> list[Entry]:
+        """Send a command for each entry until all are settled; return those whose keys exist."""
+        existing: list[Entry] = []
         end = time.monotonic() + PATIENCE_SECONDS
         while left:
             failure: RafterError | None = None
@@ -184,9 +197,7 @@ class _Sender:
             left = unsettled
             if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
                 raise failure
-        self._spreading.after_writing(client, size_bytes)
-        self.count_existing(outcome, batch.database, existing)
-        return outcome
+        return existing
 
     def _load(self, client: Client, batch: _Batch, outcome: ImportCounts) -> list[Entry]:
         """Try once to create the short keys; return those that exist and are to be compared.

@@ -164,6 +164,33 @@ def test_the_keys_of_a_shared_command_that_fails_are_sent_one_by_one(
     assert [each[1] for each in commands] == [*load, b"SET", b"SET", *load * tries_again, b"SET"]
 
 
+def test_short_keys_that_go_alone_or_are_compared_fill_no_longer_pipelines_than_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The timeout of a client covers a whole pipeline, and a comparison holds all its values."""
+    sent, compared, call_many = list[int](), list[int](), _Cluster.call_many
+
+    def counted(client: _Cluster, commands: Sequence[Sequence[bytes]]) -> list[object]:
+        sent.append(len(commands))
+        return call_many(client, commands)
+
+    def find_differing(_client: Client, _database: int, entries: Sequence[Entry]) -> list[bool]:
+        compared.append(len(entries))
+        return [each.key == b"1100" for each in entries]
+
+    def connect(database: int) -> Client:
+        return _Cluster(database, [], lambda words: b"OK" if words[1] == b"7" else None, False)
+
+    monkeypatch.setattr(_Cluster, "call_many", counted)
+    with Importer(connect, replace=False, find_differing=find_differing) as running:
+        for number in range(1200):
+            running.add(entry(b"%d" % number), 0)
+        running.finish()
+    outcome = running.outcome
+    assert (outcome.imported, outcome.existing, outcome.failed) == (1, 1198, 1)
+    assert max(sent) == max(compared) == 500
+
+
 BESIDE = b"rafter-cli-import:0:{k}"
 
 
