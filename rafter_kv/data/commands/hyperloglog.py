@@ -28,6 +28,8 @@ from rafter_kv.data.values.sparse_registers import REGISTERS, CorruptError
 from rafter_kv.results import OK, Arguments, CommandError, Result
 
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
+_INTACT_BYTES_MAX: Final = 64 << 10
+"""A longer value has more runs than registers. As in Redis, PFADD accepts it all the same."""
 _PER_ELEMENT: Final = "O(N) where N is the number of elements given."
 _PER_KEY: Final = "O(N) where N is the number of keys, with a high constant."
 
@@ -57,11 +59,13 @@ def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms))
     value = old or EMPTY
+    count = STEPS_PER_SLICE if len(value) <= _INTACT_BYTES_MAX else 1  # each may copy the value
     try:
-        for at in range(2, len(arguments), STEPS_PER_SLICE):
+        for at in range(2, len(arguments), count):
             if at > 2:
-                yield STEPS_PER_SLICE * (1 if is_dense(value) else CHANGE_COST)
-            elements = as_list(arguments[at : at + STEPS_PER_SLICE])
+                cost = count * (1 if is_dense(value) else CHANGE_COST)
+                yield max(cost, len(value) // BYTES_PER_STEP)
+            elements = as_list(arguments[at : at + count])
             value = raised(value, [place_of(element) for element in elements])
     except CorruptError:
         return _CORRUPT

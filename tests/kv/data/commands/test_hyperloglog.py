@@ -77,6 +77,14 @@ def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
     assert pfadd(keyspace, [b"PFADD", b"a", elements[0]], 0) == 0
 
 
+def test_a_long_damaged_value_is_copied_for_few_elements_in_each_slice() -> None:
+    keyspace = KeySpace()
+    keyspace.replace(b"a", EMPTY[:16] + b"\x80" * (1 << 20))  # far more runs than registers
+    adding = pfadd(keyspace, [b"PFADD", b"a", *(b"%d" % number for number in range(40))], 0)
+    assert isinstance(adding, LongCommand)
+    assert sum(1 for _ in adding.executed()) > 30
+
+
 DENSE = EMPTY[:4] + b"\0" + EMPTY[5:16] + bytes(REGISTERS * 6 // 8)
 
 
