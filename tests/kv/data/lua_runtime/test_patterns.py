@@ -87,6 +87,31 @@ def test_random_patterns_match_as_in_c() -> None:
             assert ours == theirs, (limit, text, pattern, number, replacement)
 
 
+READ_IN_C = b"""
+    local common, patterns = ...
+    local cost = 0
+    for _, name in ipairs({'find', 'gmatch', 'gsub'}) do
+        local original = string[name]
+        string[name] = function(text, pattern, ...)
+            if pattern:sub(1, 1) == '[' then cost = cost + #text * #pattern end
+            return original(text, pattern, ...)
+        end
+    end
+    patterns = loadstring(patterns)(loadstring(common)({}, error))
+    local text, pattern = ('a'):rep(2e4), '[' .. ('b'):rep(1000) .. ']x'
+    patterns.find(text, pattern)
+    patterns.gmatch(text, pattern)()
+    patterns.gsub(text, pattern, '')
+    return cost
+"""
+
+
+def test_a_long_class_is_not_read_again_for_each_byte_of_a_long_text() -> None:
+    lua = files("rafter_kv.data.lua_runtime").joinpath("lua")
+    sources = [lua.joinpath(f"{name}.lua").read_bytes() for name in ("common", "patterns")]
+    assert new_state(0).execute(READ_IN_C, *sources) < 100_000
+
+
 def test_a_deep_pattern_is_an_error_and_no_crash() -> None:
     assert "stack overflow" in str(run("return ('a'):rep(1e5):find(('a?'):rep(1e5))"))
 
