@@ -434,3 +434,44 @@ def test_a_push_does_not_wait_long_for_a_worker_that_hangs(slow_cluster: Cluster
     producer.send(f"LPUSH {key} job")
     let_pass(cluster, 0.02)
     assert producer.replies == [1]
+
+
+def test_clients_that_one_write_wakes_keep_their_order_if_only_the_first_is_woken_early(
+    cluster: Cluster,
+) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    first, second = (Client(cluster, node, f"BZPOPMIN {key} 0") for node in (2, 1))
+    producer = Client(cluster, 1)
+    pause(cluster, 2, 0.05)
+    producer.ask(f"ZADD {key} 1 a 2 b")
+    assert [each.replies[0][1] for each in (first, second)] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("useless", ["ZADD {0} XX 1 a", "ZADD {0} 1 a"])
+def test_a_push_that_adds_nothing_lets_no_client_overtake(cluster: Cluster, useless: str) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    first, second = (Client(cluster, node, f"BZPOPMIN {key} 0") for node in (2, 1))
+    producer = Client(cluster, 1)
+    pause(cluster, 2, 0.1)
+    producer.send(useless.format(key))
+    let_pass(cluster, 0.02)
+    producer.send(f"ZADD {key} 1 a")
+    let_pass(cluster, 0.3)
+    assert (first.replies, second.replies) == ([[key.encode(), b"a", b"1"]], [])
+
+
+def test_a_push_shares_its_entry_although_the_last_worker_has_not_reported_back(
+    slow_cluster: Cluster,
+) -> None:
+    cluster = slow_cluster
+    key = keys_led_by(cluster, 1)[0]
+    first, second = (Client(cluster, node, f"BRPOP {key} 0") for node in (2, 1))
+    producer, before = Client(cluster, 1), last_index(cluster, key)
+    producer.send(f"LPUSH {key} a")
+    while last_index(cluster, key) == before:
+        let_pass(cluster, 10e-6)
+    pause(cluster, 2, 0.1)
+    let_pass(cluster, 0.05)
+    producer.ask(f"LPUSH {key} b")
+    assert [each.replies[0][1] for each in (first, second)] == [b"a", b"b"]
+    assert last_index(cluster, key) - before == 2
