@@ -161,6 +161,30 @@ async def test_a_member_that_is_added_after_an_edit_runs_no_call_of_the_earlier_
 
 @pytest.mark.slow
 @with_nodes
+async def test_an_outvoted_leader_answers_no_read_while_it_closes(nodes, monkeypatch):
+    peers, classes = (1, 2, 3), (Till, Till, till_with(500))
+    one, two, three = await asyncio.gather(*(start(nodes, classes[n - 1], n, peers) for n in peers))
+    await till(one).get()
+    await one.transfer(3)
+    groups, may_close = nodes[3].runtime.host.groups, asyncio.Event()
+    close = groups.close
+
+    async def close_later(group):
+        await may_close.wait()
+        await close(group)
+
+    monkeypatch.setattr(groups, "close", close_later)
+    try:
+        with contextlib.suppress(ValueError):
+            await till(one).pay(100)
+        await until(lambda: "not on the majority" in three.status().failure)
+        assert await till(two).get() == 99
+    finally:
+        may_close.set()
+
+
+@pytest.mark.slow
+@with_nodes
 async def test_only_the_replica_that_alone_raises_stops_and_the_right_program_heals_it(nodes):
     peers = 1, 2, 3
     classes = Till, Till, till_with(500)
