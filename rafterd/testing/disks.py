@@ -38,7 +38,10 @@ class ProcessFiles:
         self._opened.discard(descriptor)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self.disk, name)
+        found = getattr(self.disk, name)
+        if callable(found):
+            setattr(self, name, found)  # so the next call finds it at once
+        return found
 
     def end(self) -> None:
         """Close everything, as the end of a process does."""

@@ -34,6 +34,7 @@ def _split(path: str) -> tuple[str, ...]:
     return parts[1:]
 
 
+@functools.lru_cache(maxsize=4096)
 def _is_too_long(name: str) -> bool:
     return len(os.fsencode(name)) > _NAME_BYTES_MAX
 

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import heapq
 from asyncio import events
-from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from typing import Any, TypeVar
@@ -51,7 +50,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         # which a process that is killed does not.
         self._tasks: list[asyncio.Task[Any]] = []
         world.loops.append(self)
-        self._ready: deque[asyncio.Handle] = deque()
+        self._ready: list[asyncio.Handle] = []
         self._timers: list[tuple[float, int, asyncio.TimerHandle]] = []
         self._number = 0
         self._next_turn = float("inf")
@@ -135,7 +134,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         if self.world.now < self._paused_until:
             self._plan()
             return
-        ready, timers = self._ready, self._timers
+        ready, timers, self._ready = self._ready, self._timers, []
         now = self.clock.seconds() + 1e-9
         while timers and timers[0][0] <= now:
             _, _, timer = heapq.heappop(timers)
@@ -143,8 +142,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         events._set_running_loop(self)
         self._is_in_turn = True
         try:
-            for _ in range(len(ready)):
-                handle = ready.popleft()
+            for handle in ready:
                 if not handle._cancelled:
                     handle._run()
                 if self.is_dead:

@@ -11,7 +11,7 @@ import errno
 import os
 import socket
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NoReturn, Protocol, Self
 
 from rafter_storage.portable import TCP_USER_TIMEOUT
@@ -201,12 +201,13 @@ class SimTransport(asyncio.Transport):
         room = WINDOW_BYTES - self._on_the_way
         if room > 0:
             data = bytes(self._out[:room])
-            del self._out[: len(data)]
+            del self._out[:room]
             self._on_the_way += len(data)
             self.network.send(self, data)
         if self._is_writing_paused or self._out:
             self._mind_the_mark()
-        self._end_when_sent()
+        if self._is_closing or self._is_end_written:
+            self._end_when_sent()
 
     def _end_when_sent(self) -> None:
         """Send the end of the stream once the buffer is empty, which completes a close."""
@@ -460,15 +461,13 @@ class Network:
         first, second = self.make_pair((host, 0), (host, 0))
         return PairEnd(first), PairEnd(second)
 
-    def parts(self, data: bytes) -> Iterator[bytes]:
+    def parts(self, data: bytes) -> tuple[bytes, ...]:
         """Split received data into the chunks that the reader gets."""
         if len(data) > 1 and self.world.chance(self.split_chance):
             self.world.tally["reads split"] += 1
             middle = self.world.draw.randrange(1, len(data))
-            yield data[:middle]
-            yield data[middle:]
-        else:
-            yield data
+            return data[:middle], data[middle:]
+        return (data,)
 
     # ---- what is on its way -------------------------------------------------------------------
 
@@ -481,7 +480,8 @@ class Network:
         """Bring bytes, or the end of the stream, to the other end."""
         receiver = sender.other
         at = self.world.now + self._delay(sender.local[0], receiver.local[0])
-        receiver.arrives_at = max(receiver.arrives_at, at)
+        if at > receiver.arrives_at:
+            receiver.arrives_at = at
         self.world.at(receiver.arrives_at, self._arrive, receiver, data)
 
     def _arrive(self, receiver: SimTransport, data: bytes | None) -> None:
