@@ -96,7 +96,7 @@ def _parse_score(text: bytes) -> float:
          _LOG_EACH,
          division=Division(step=2, find_first=_first_divisible,
                            check=lambda words: _parse_score(words[0])),
-         access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.DEFERRABLE | Trait.FILLS_QUEUE)  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(word_at(arguments, 2)) if len(arguments) == 4 else None

@@ -21,8 +21,8 @@ def with_group_times(batch: Batch, ahead_ms: int, level: int) -> Batch:
 
     Commands stored for participants are unchanged: each group has its own time.
     """
-    ends = (at for at, command in enumerate(batch.commands) if command[0] == OTHER)
-    end = next(ends, len(batch.commands))
+    ends = [at for at, command in enumerate(batch.commands) if command[0] == OTHER]
+    end = ends[0] if ends else len(batch.commands)
     commands = [in_group_time(command, ahead_ms, level) for command in batch.commands[:end]]
     commands += batch.commands[end:]
     if all(moved is command for moved, command in zip(commands, batch.commands, strict=True)):

@@ -22,7 +22,7 @@ def _record(key: bytes, value: Value) -> bytes:
 
 
 def test_an_import_continues_when_a_node_dies(tmp_path: Path) -> None:
-    texts = {b"text:%d" % number: b"x%d" % number for number in range(4000)}
+    texts = {b"text:%d" % number: b"x%d" % number for number in range(20_000)}  # two batches
     hashes = {b"hash:%d" % number: {b"field": b"%d" % number} for number in range(1000)}
     records = [_record(key, text) for key, text in texts.items()]
     records += [_record(key, HashData(fields)) for key, fields in hashes.items()]

@@ -90,7 +90,7 @@ class Scorer:
         """Return whether a change of one document may alter the scores of others."""
         if not self.needs_statistics:
             return False
-        old, new = (each.entries if each else None for each in change)
+        old, new = [each.entries if each else None for each in change]
         if old and new and any(old[at] != new[at] for at in self._tag_fields):
             return True
         return change.alters_statistics

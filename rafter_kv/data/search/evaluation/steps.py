@@ -116,7 +116,7 @@ class Steps:
     def _listing_tags(self, changes: list[Change]) -> Incremental[list[bytes]]:
         at = self._tag_field().position
         for change in changes:
-            old, new = (each and each.entries and each.entries[at] for each in change)
+            old, new = [each and each.entries and each.entries[at] for each in change]
             if old != new or any(
                 each.has_field_deadline or 0 < each.deadline_ms <= self._now_ms
                 for each in filter(None, change)
