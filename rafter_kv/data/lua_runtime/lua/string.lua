@@ -11,8 +11,9 @@ function string.find(...)
     if type(text) == 'string' then
         if not is_plain then
             if #text <= limits[pattern] then return find(...) end
-        elseif type(pattern) == 'string' and #text * (1 + #pattern / 64) <= CHUNK_BYTES then
-            return find(...)
+        elseif type(pattern) == 'string' then
+            local cost = #pattern < 2 and 1 / 16 or 1 + #pattern / 64 -- one byte takes a single memchr
+            if #text * cost <= CHUNK_BYTES then return find(...) end
         end
     end
     return patterns.find(...)
