@@ -29,6 +29,8 @@ from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
 KILLS = 5
+TURNS = 7
+"""The batches of a gateway depend on how the processes share the cores, so runs differ."""
 ROUND_TRIPS = 5000
 COMMANDS = 100_000
 IDLE_SECONDS = 10
@@ -137,7 +139,10 @@ def main() -> None:
             gateway.wait_ready()
             memory, leader = memory_megabytes(gateway), leader_of(cluster)
             latency = latency_ms(gateway) - latency_ms(leader)
-            gain = leader_seconds(leader, leader) / leader_seconds(leader, gateway)
+            gain = statistics.median(
+                leader_seconds(leader, leader) / leader_seconds(leader, gateway)
+                for _ in range(TURNS)
+            )
             pause = max(pause_seconds(cluster, gateway) for _ in range(KILLS))
         alone, beside = (uvloop.run(idle_percent(cluster, n)) for n in (0, options.gateways))
     figures = [
