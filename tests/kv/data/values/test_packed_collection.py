@@ -48,7 +48,7 @@ def test_a_number_is_found_in_an_array_that_is_shorter_than_its_digits(
     cls: type[HashValue | SetValue | SortedSet], length: int
 ) -> None:
     kept, other = b"1" * length, b"2" * length
-    values = {HashValue: [b"1"], SetValue: [], SortedSet: [1.0]}[cls]
+    values: list[bytes | float] = [b"1"] if cls is HashValue else [1.0] * (cls is SortedSet)
     whole = cls()
     whole.take_part([1, kept, *values, other, *values])
     array = as_dense(encode(next(whole.image_parts())), OF_SCORES if cls is SortedSet else OF_TABLE)
