@@ -27,7 +27,8 @@ PROMPT_SECONDS = 0.1
 TRANSFER = "MULTI", "DECR {a}", "INCR {b}", "EXEC"
 
 
-@pytest.mark.parametrize("seed", range(1, 1 + scaled(2, 30)))
+# In the last, a repeated step of a transaction comes to wait behind its own lock.
+@pytest.mark.parametrize("seed", [*range(1, 1 + scaled(2, 30)), 200401])
 def test_no_simulated_cluster_with_gateways_breaks_a_promise(seed: int) -> None:
     run = run_seed(seed, lambda plan: quick(small(with_gateways(plan))))
     assert not run.violation, f"{run.plan}\n{run.violation}"
