@@ -17,7 +17,7 @@ from bench.compare.members import directory_of
 from bench.compare.storage import memory_of
 from bench.idle import usage_of
 from bench.pages import add_update_option, machine, markdown, publish
-from rafter_kv.client.connection import pack_command
+from rafter_kv.resp.request_encoding import pack_command
 from tests.cluster.kit import Cluster
 from tests.support.redis_server import running_redis_port
 from tests.support.tools import find_tool

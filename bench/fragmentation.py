@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
 from bench.compare.members import directory_of
-from rafter_kv.client.connection import pack_command
 from rafter_kv.compilation import describe
+from rafter_kv.resp.request_encoding import pack_command
 from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for

@@ -50,18 +50,18 @@ class Row:
 def _row(name: str, *texts: str, **options: Any) -> Row:  # noqa: ANN401 - fields of either class
     """Return a row of Requests. The texts are its first fields."""
     own = {key: options.pop(key) for key in [*options] if key in Row.__annotations__}
-    return Row(name, Requests(*texts, **options), **own)  # type: ignore[arg-type]
+    return Row(name, Requests(*texts, **options), **own)  # type: ignore[arg-type]  # mypy cannot tell how many texts there are
 
 
-def _script(name: str, source: str, call: str, *texts: str, **options: Any) -> Row:  # noqa: ANN401
+def _script(name: str, source: str, call: str, *texts: str, **options: Any) -> Row:  # noqa: ANN401 - see `_row`
     return _row(name, f"EVALSHA {{sha}} {call}", *texts, script=source, **options)
 
 
-def _family(name: str, sizes: Sequence[int], *rows: Row, **shared: Any) -> list[Row]:  # noqa: ANN401
+def _family(name: str, sizes: Sequence[int], *rows: Row, **shared: Any) -> list[Row]:  # noqa: ANN401 - see `_row`
     return [replace(row, family=name, sizes=row.sizes or sizes, **shared) for row in rows]
 
 
-def _search(name: str, query: str, **options: Any) -> Row:  # noqa: ANN401
+def _search(name: str, query: str, **options: Any) -> Row:  # noqa: ANN401 - see `_row`
     return _row(name, _SEARCH.replace("QUERY", query), "products items {n}", **options)
 
 
@@ -69,7 +69,7 @@ def _json(name: str, text: str, ratio_max: int = 15, is_flat: bool = False) -> R
     return _row(name, text, "JSON.SET k $ <document>", ratio_max=ratio_max, is_flat=is_flat)
 
 
-def _calls(name: str, text: str, fill: str = "", **options: Any) -> Row:  # noqa: ANN401
+def _calls(name: str, text: str, fill: str = "", **options: Any) -> Row:  # noqa: ANN401 - see `_row`
     return _row(name, text, fill, clients=1, **options)
 
 

@@ -42,9 +42,9 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
     look_up,
-    pack_command,
     reason_of,
 )
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.version import CLIENT_NAME
 
 if TYPE_CHECKING:

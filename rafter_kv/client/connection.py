@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import hiredis
 
-from rafter_kv.resp.request_encoding import pack_command as pack_command  # noqa: PLC0414
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.version import CLIENT_NAME
 from rafter_transport.addresses import HOST_PORT_FORM, AddressError, format_address, split_address
 

@@ -23,9 +23,9 @@ from rafter_kv.client.connection import (
     RafterError,
     ServerError,
     Unavailable,
-    pack_command,
     reason_of,
 )
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.terminal.printing import complain, printable
 
 BACKLOG_BYTES_MAX: Final = 16 << 30

@@ -17,10 +17,10 @@ from rafter_kv.client.connection import (
     Endpoint,
     EndpointError,
     ServerError,
-    pack_command,
     parse_endpoints,
     reason_of,
 )
+from rafter_kv.resp.request_encoding import pack_command
 from tests.kv.resp_server import RespServer, hanging_endpoint
 from tests.kv.tls_kit import client_tls, server_tls
 from tests.transport.tls_support import Authority

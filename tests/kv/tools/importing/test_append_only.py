@@ -3,8 +3,8 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.client.connection import pack_command
 from rafter_kv.data.rdb.errors import RdbError
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.tools.importing.append_only import UNFINISHED, AppendOnly
 from tests.kv.data.rdb import redis_values
 from tests.kv.data.rdb.contents import LATER, LIBRARY, contents, play

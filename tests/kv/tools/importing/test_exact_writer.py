@@ -4,13 +4,8 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.client.client import Client
-from rafter_kv.client.connection import (
-    Connection,
-    Endpoint,
-    ServerError,
-    UnknownOutcome,
-    pack_command,
-)
+from rafter_kv.client.connection import Connection, Endpoint, ServerError, UnknownOutcome
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.tools.importing.exact_writer import ExactWriter
 from rafter_kv.tools.importing.import_commands import Command
 from tests.kv.data.rdb.contents import contents
