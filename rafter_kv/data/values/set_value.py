@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, packed_memory
 from rafter_kv.data.values.packed_array import string_bytes
-from rafter_kv.data.values.table import TableCollection
+from rafter_kv.data.values.table_collection import TableCollection
 
 _COLUMN_BYTES: Final = 8
 """The overhead of a member in columns."""

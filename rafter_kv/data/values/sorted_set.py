@@ -28,7 +28,8 @@ from rafter_kv.data.values.long_sort import sort_incrementally
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
 from rafter_kv.data.values.relocation import Relocation, relocated
-from rafter_kv.data.values.table import Table, TableCollection
+from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table_collection import TableCollection
 from rafter_kv.results import PAGE_VALUES, draining
 
 _COLUMN_BYTES: Final = 30

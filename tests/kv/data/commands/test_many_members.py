@@ -12,7 +12,7 @@ from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.data.values.table import TableCollection
+from rafter_kv.data.values.table_collection import TableCollection
 from rafter_kv.results import LongResult
 
 
