@@ -3,7 +3,7 @@
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list
-from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST
+from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST, COMPARED_PER_STEP
 from rafter_kv.data.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data.commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
 from rafter_kv.data.commands.long_commands import incremental
@@ -11,20 +11,15 @@ from rafter_kv.data.growth_rules import Fills
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.registers import (
     EMPTY,
+    Registers,
     count_of,
-    estimate,
     is_dense,
     is_valid,
-    larger,
     merged,
     place_of,
     raised,
-    registers_of,
-    sparse_estimate,
-    sparse_merged,
-    sparse_union,
 )
-from rafter_kv.data.values.sparse_registers import REGISTERS, CorruptError
+from rafter_kv.data.values.sparse_registers import CorruptError
 from rafter_kv.results import OK, Arguments, CommandError, Result
 
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
@@ -42,12 +37,12 @@ def _checked(value: bytes | None) -> bytes | None:
     raise CommandError("-WRONGTYPE Key is not a valid HyperLogLog string value.")
 
 
-def _union(values: list[bytes]) -> Incremental[bytes]:
+def _union(values: list[bytes]) -> Incremental[Registers]:
     """Return the merged registers. Raises CorruptError."""
-    union = bytes(REGISTERS)
-    for at, value in enumerate(values):
-        union = larger(union, registers_of(value)) if at else registers_of(value)
-        yield STEPS_PER_SLICE
+    union = Registers()
+    for value in values:
+        union.add(value)
+        yield 1 + min(len(value) // COMPARED_PER_STEP, STEPS_PER_SLICE)
     return union
 
 
@@ -92,11 +87,8 @@ def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     try:
         if len(arguments) == 2 and values:
             return count_of(values[0])
-        few = sparse_union(values)
-        if few is not None:
-            return sparse_estimate(few)
         union = yield from _union(values)
-        return estimate(union)
+        return union.estimate()
     except CorruptError:
         return _CORRUPT
 
@@ -115,11 +107,8 @@ def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
             values.append(value)
             yield len(value) // BYTES_PER_STEP
     try:
-        few = sparse_union(values)
-        value = None if few is None else sparse_merged(old, few)
-        if value is None:
-            union = yield from _union(values)
-            value = yield from merged(old, union, any(map(is_dense, values)))
+        union = yield from _union(values)
+        value = yield from merged(old, union, any(map(is_dense, values)))
     except CorruptError:
         return _CORRUPT
     keyspace.replace(key, value, b"pfadd")

@@ -9,31 +9,29 @@ The cached estimate is never written, since reads must not change the value. One
 is used until the next element is added.
 """
 
-import binascii
 import math
 from functools import lru_cache
 from typing import Final
 
-from mypy_extensions import i64
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from librt.vecs import vec
+from mypy_extensions import i64, u8
 
-from rafter_core.slices import STEPS_PER_SLICE, Incremental
-from rafter_kv.data.values.kernels import KERNELS
+from rafter_core.slices import Incremental
+from rafter_kv.costs import CHANGE_COST
 from rafter_kv.data.values.murmur import murmur_word
 from rafter_kv.data.values.sparse_registers import (
     ALL_ZERO,
     REGISTERS,
     VALUE_MAX,
     SparseRegisters,
-    expand,
     nonzero,
-    power_sum,
 )
 
 SPARSE_BYTES_MAX: Final = 3000
 """The default of Redis' `hll-sparse-max-bytes`. Part of the state machine."""
 _CACHED_MAX: Final = 256
 """Values whose estimates a process remembers. They take 3 MiB if they are dense."""
-_SHORT_BYTES_MAX: Final = 1024
 _HEADER_BYTES: Final = 16
 _DENSE_BYTES: Final = _HEADER_BYTES + REGISTERS * 6 // 8
 _MAGIC: Final = b"HYLL"
@@ -43,24 +41,18 @@ _STALE: Final = 0x80
 """This bit of the last header byte marks the cached estimate as stale."""
 EMPTY: Final = b"HYLL\x01\0\0\0" + bytes(7) + bytes([_STALE]) + ALL_ZERO
 
-_SPARSE_VALUES: Final = bytes(range(VALUE_MAX + 1))
-
 _SEED: Final = 0xADC83B19
 _INDEX_BITS: Final = 14
 _COUNT_MAX: Final = 64 - _INDEX_BITS
 _EXACT_COUNT_MAX: Final = 52 - _INDEX_BITS
 """With registers up to this, a double holds their sum exactly, in whatever order it is added."""
 _SCALE: Final = 1 << _EXACT_COUNT_MAX
-_TOP_BITS: Final = 0o40404040
-"""The top bit of each of four packed registers."""
+_WORDS: Final = REGISTERS // 8
+_ONES: Final = 0x0101010101010101
+"""The lowest bit of each byte of a word."""
 _ALPHA: Final = 0.721347520444481703680
 _TOO_MANY: Final = 1 << 63
 """A cardinality too large for a reply."""
-
-_DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
-_FROM_DIGITS: Final = bytes(max(_DIGITS.find(byte), 0) for byte in range(256))
-_TO_DIGITS: Final = _DIGITS * 4
-_HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS, "little")
 
 
 def is_valid(value: bytes) -> bool:
@@ -75,28 +67,99 @@ def is_dense(value: bytes) -> bool:
     return value[4] == _DENSE
 
 
-def registers_of(value: bytes) -> bytes:
-    """Return the registers of a valid HyperLogLog, one byte each. Raises CorruptError."""
-    if not is_dense(value):
-        return expand(value[_HEADER_BYTES:])
-    kernels = KERNELS.for_work(len(value))
-    if kernels is not None:
-        unpacked: bytes = kernels.unpack_registers(value, _HEADER_BYTES)
-        return unpacked
-    # Base 64 cuts bytes into 6 bits as well, but the highest first.
-    packed = bytearray(value[_HEADER_BYTES:])
-    packed.reverse()  # several times faster than a slice with a negative step
-    registers = bytearray(binascii.b2a_base64(packed, newline=False).translate(_FROM_DIGITS))
-    registers.reverse()
-    return bytes(registers)
+class Registers:
+    """The union of some HyperLogLogs: for each register, the largest of their values.
+
+    A word holds eight registers, one in each byte. Since they are below 64, a sum or difference can
+    carry into bit 6 of each byte without reaching the next. That compares all eight at once.
+    """
+
+    __slots__ = ("words",)
+
+    def __init__(self) -> None:
+        self.words = vec[i64]([0] * _WORDS)
+
+    def add(self, value: bytes) -> None:
+        """Include a valid HyperLogLog. Raises CorruptError."""
+        words = self.words
+        if not is_dense(value):
+            for each in nonzero(value[_HEADER_BYTES:]):
+                at, shift = each >> 11, 8 * ((each >> 8) & 7)
+                words[at] = _larger(words[at], (each & 255) << shift)
+            return
+        for at in range(i64(_WORDS)):
+            # The word that ends with these six bytes. Halves, quarters and eighths move apart.
+            word = read_i64_le(value, _HEADER_BYTES - 2 + 6 * at) >> 16
+            word = (word & 0xFFFFFF) | ((word & 0xFFFFFF000000) << 8)
+            word = (word & 0x00000FFF00000FFF) | ((word & 0x00FFF00000FFF000) << 4)
+            word = (word & 0x003F003F003F003F) | ((word & 0x0FC00FC00FC00FC0) << 2)
+            words[at] = _larger(words[at], word)
+
+    def dense(self, header: bytes) -> bytes:
+        """Return them as a dense value, whose header is otherwise this one."""
+        packed = BytesWriter()
+        packed.write(header)
+        packed[4] = _DENSE
+        for each in self.words:
+            word = (each & 0x003F003F003F003F) | ((each >> 2) & 0x0FC00FC00FC00FC0)
+            word = (word & 0x00000FFF00000FFF) | ((word >> 4) & 0x00FFF00000FFF000)
+            write_i64_le(packed, (word & 0xFFFFFF) | ((word >> 8) & 0xFFFFFF000000))
+            packed.truncate(len(packed) - 2)
+        return packed.getvalue()
+
+    def unpacked(self) -> bytes:
+        """Return a byte for each register."""
+        registers = BytesWriter()
+        for word in self.words:
+            write_i64_le(registers, word)
+        return registers.getvalue()
+
+    def estimate(self) -> int:
+        """Estimate the number of elements, with the algorithm of Redis: Ertl, arXiv:1702.01284."""
+        scale: i64 = _SCALE
+        total: i64 = 0
+        raised_count: i64 = 0
+        excess: i64 = 0
+        for word in self.words:
+            if word:
+                excess |= word + (63 - _EXACT_COUNT_MAX) * _ONES
+                are_raised = ((word + 63 * _ONES) >> 6) & _ONES
+                raised_count += ((are_raised * _ONES) >> 56) & 15  # the product adds up the bytes
+                total += _powers(word) + _powers(word >> 32)
+            else:
+                total += 8 * scale
+        zeros = REGISTERS - int(raised_count)
+        if (excess >> 6) & _ONES:
+            return _estimate(_rounded_power_sum(self.unpacked()), zeros)
+        return _estimate((int(total) - zeros * _SCALE) / _SCALE, zeros)
 
 
-def _dense(header: bytes, registers: bytes) -> bytes:
-    if KERNELS.module is None:
-        packed = binascii.a2b_base64(registers[::-1].translate(_TO_DIGITS))[::-1]
-    else:
-        packed = KERNELS.module.pack_registers(registers)
-    return header[:4] + bytes([_DENSE]) + header[5:] + packed
+def _larger(some: i64, others: i64) -> i64:
+    """Return the larger register of each pair in two words."""
+    kept = ((some - others + 63 * _ONES) >> 6) & _ONES  # 1 where that of `some` is larger
+    return others ^ ((some ^ others) & (63 * kept))
+
+
+def _powers(word: i64) -> i64:
+    """Return the sum of `_SCALE >> register` for the lower four registers of a word."""
+    scale: i64 = _SCALE
+    return (
+        (scale >> (word & 63))
+        + (scale >> ((word >> 8) & 63))
+        + (scale >> ((word >> 16) & 63))
+        + (scale >> ((word >> 24) & 63))
+    )
+
+
+def registers_of(value: bytes) -> Registers:
+    """Return the registers of a valid HyperLogLog. Raises CorruptError."""
+    registers = Registers()
+    registers.add(value)
+    return registers
+
+
+def _stale_header(value: bytes) -> bytes:
+    return value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
 
 
 def place_of(element: bytes) -> tuple[int, int]:
@@ -111,7 +174,7 @@ def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
 
     Returns the same value if no register has grown. Raises CorruptError.
     """
-    header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
+    header = _stale_header(value)
     if not is_dense(value):
         sparse = SparseRegisters(value[_HEADER_BYTES:])
         grown = 0
@@ -120,93 +183,56 @@ def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
             if count <= VALUE_MAX:
                 result = sparse.raise_to(index, count, SPARSE_BYTES_MAX - _HEADER_BYTES)
             if result < 0:
-                dense = _dense(header, expand(sparse.runs))
-                return _raised_dense(header, dense, places[at:])
+                dense = registers_of(header + sparse.runs).dense(header)
+                return _raised_dense(dense, places[at:])
             grown += result
         return header + sparse.runs if grown else value
-    return _raised_dense(header, value, places)
+    return _raised_dense(value, places)
 
 
-def _register(value: bytes, index: int) -> int:
-    at, shift = _HEADER_BYTES + ((6 * index) >> 3), (6 * index) & 7
-    return ((value[at] | (value[at + 1] << 8 if shift > 2 else 0)) >> shift) & 63
+def _register(value: bytes, index: i64) -> i64:
+    # The word that ends with the register's last byte: no byte follows the last register.
+    last = (6 * index + 5) >> 3
+    return (read_i64_le(value, _HEADER_BYTES + last - 7) >> (56 + 6 * index - 8 * last)) & 63
 
 
-def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) -> bytes:
-    if len(places) == 1 and _register(value, places[0][0]) >= places[0][1]:
-        return value  # without a copy
-    packed = bytearray(value)
-    grown = False
-    for index, count in places:
-        at, shift = _HEADER_BYTES + ((6 * index) >> 3), (6 * index) & 7
-        pair = packed[at] | (packed[at + 1] << 8 if shift > 2 else 0)
-        if (pair >> shift) & 63 >= count:
-            continue
-        grown = True
-        pair = (pair & ~(63 << shift)) | (count << shift)
-        packed[at] = pair & 0xFF
-        if shift > 2:
-            packed[at + 1] = pair >> 8
-    if not grown:
+def _raised_dense(value: bytes, places: list[tuple[int, int]]) -> bytes:
+    higher = [place for place in places if _register(value, place[0]) < place[1]]
+    if not higher:
         return value
-    packed[:_HEADER_BYTES] = header[:4] + bytes([_DENSE]) + header[5:]
-    return bytes(packed)
+    packed = BytesWriter()
+    packed.write(value)
+    packed.append(0)  # so that a pair of bytes begins at each register
+    for index, count in higher:
+        bit: i64 = 8 * _HEADER_BYTES + 6 * index
+        at, shift = bit >> 3, bit & 7
+        pair = i64(packed[at]) | (i64(packed[at + 1]) << 8)
+        pair += max(0, i64(count) - ((pair >> shift) & 63)) << shift
+        packed[at], packed[at + 1] = u8(pair & 255), u8(pair >> 8)
+    packed[_HEADER_BYTES - 1] |= _STALE
+    packed.truncate(_DENSE_BYTES)
+    return packed.getvalue()
 
 
-def sparse_union(values: list[bytes]) -> dict[int, int] | None:
-    """Return the merged registers above 0 by index; None unless the values are short.
+def merged(value: bytes, registers: Registers, is_dense_wanted: bool) -> Incremental[bytes]:
+    """Return a HyperLogLog with `registers`, none of which may be below its own.
 
-    Raises CorruptError.
+    A sparse result must be able to hold them: none is above VALUE_MAX.
     """
-    if sum([len(value) for value in values]) > _SHORT_BYTES_MAX:
-        return None
-    union: dict[int, int] = {}
-    for value in values:
-        for index, count in nonzero(value[_HEADER_BYTES:]):
-            union[index] = max(count, union.get(index, 0))
-    return union
-
-
-def sparse_estimate(union: dict[int, int]) -> int:
-    """Like `estimate`, for a `sparse_union`."""
-    total = sum([_SCALE >> count for count in union.values()])
-    return _estimate(total / _SCALE, REGISTERS - len(union))
-
-
-def sparse_merged(value: bytes, union: dict[int, int]) -> bytes | None:
-    """Like `merged`, for a `sparse_union`. Returns None if the result is dense."""
+    header = _stale_header(value)
+    if is_dense_wanted:
+        return registers.dense(header)
     sparse = SparseRegisters(value[_HEADER_BYTES:])
-    for index in sorted(union):
-        if sparse.raise_to(index, union[index], SPARSE_BYTES_MAX - _HEADER_BYTES) < 0:
-            return None
-    return value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE]) + sparse.runs
-
-
-def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental[bytes]:
-    """Return a HyperLogLog with `registers`, none of which may be below its own."""
-    header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
-    if is_dense_wanted or registers.translate(None, _SPARSE_VALUES):
-        return _dense(header, registers)
-    sparse = SparseRegisters(value[_HEADER_BYTES:])
-    for first in range(0, REGISTERS, STEPS_PER_SLICE):
-        for index in range(first, first + STEPS_PER_SLICE):
-            count = registers[index]
-            if count and sparse.raise_to(index, count, SPARSE_BYTES_MAX - _HEADER_BYTES) < 0:
-                return _dense(header, registers)
-        yield STEPS_PER_SLICE // 4
+    for at in range(_WORDS):
+        word = int(registers.words[at])
+        index = 8 * at
+        while word:
+            if word & 255:
+                if sparse.raise_to(index, word & 255, SPARSE_BYTES_MAX - _HEADER_BYTES) < 0:
+                    return registers.dense(header)
+                yield CHANGE_COST
+            word, index = word >> 8, index + 1
     return header + sparse.runs
-
-
-def larger(some: bytes, others: bytes) -> bytes:
-    """Return the element-wise maximum of two register arrays."""
-    if KERNELS.module is not None:
-        union: bytes = KERNELS.module.larger(some, others)
-        return union
-    a, b = int.from_bytes(some, "little"), int.from_bytes(others, "little")
-    # The high bit of a byte stays where the register of `a` is at least as large.
-    kept = ((a | _HIGH_BITS) - b) & _HIGH_BITS
-    mask = kept - (kept >> 7)
-    return (b ^ ((a ^ b) & mask)).to_bytes(REGISTERS, "little")
 
 
 def count_of(value: bytes) -> int:
@@ -219,52 +245,15 @@ def count_of(value: bytes) -> int:
 @lru_cache(_CACHED_MAX)
 def _cached_estimate(value: bytes) -> int:
     """Stand in for the estimate that Redis keeps in the value. A string caches its own hash."""
-    if not is_dense(value):
-        powers, count = power_sum(value[_HEADER_BYTES:], _SCALE)
-        return _estimate(powers / _SCALE, REGISTERS - count)
-    # Three bytes hold four registers.
-    total: i64 = 0
-    zeros: i64 = 0
-    seen: i64 = 0
-    for at in range(i64(_HEADER_BYTES), i64(_DENSE_BYTES), 3):
-        word = i64(value[at]) | (i64(value[at + 1]) << 8) | (i64(value[at + 2]) << 16)
-        seen |= word
-        total += (
-            (_SCALE >> (word & 63))
-            + (_SCALE >> ((word >> 6) & 63))
-            + (_SCALE >> ((word >> 12) & 63))
-            + (_SCALE >> (word >> 18))
-        )
-        # A top bit survives where a register is 0; the product adds up the four.
-        zeros += (((((_TOP_BITS - word) & _TOP_BITS) >> 5) * (_TOP_BITS >> 5)) >> 18) & 7
-    if not seen & _TOP_BITS:  # no register is above 31, so the sum is exact
-        return _estimate(int(total - zeros * _SCALE) / _SCALE, zeros)
-    return estimate(registers_of(value))
+    return registers_of(value).estimate()
 
 
-def _power_sum(registers: bytes) -> float:
+def _rounded_power_sum(registers: bytes) -> float:
     """Return the sum of 2**-register for those above 0, rounded as Redis rounds it."""
-    scaled = 0
-    for at in range(len(registers)):
-        count = registers[at]
-        if count > _EXACT_COUNT_MAX:
-            break
-        scaled += (_SCALE >> count) & (_SCALE - 1)
-    else:
-        return scaled / _SCALE
     total = REGISTERS * _tau(1 - registers.count(_COUNT_MAX + 1) / REGISTERS)
     for count in range(_COUNT_MAX, 0, -1):
         total = (total + registers.count(count)) * 0.5
     return total
-
-
-def estimate(registers: bytes) -> int:
-    """Estimate a number of elements, with the algorithm of Redis: Ertl, arXiv:1702.01284."""
-    if KERNELS.module is not None:
-        sums = KERNELS.module.power_sum(registers, _EXACT_COUNT_MAX)
-        if sums is not None:
-            return _estimate(sums[0], sums[1])
-    return _estimate(_power_sum(registers), registers.count(0))
 
 
 def _estimate(powers: float, zeros: int) -> int:

@@ -147,7 +147,7 @@ class SparseRegisters:
             if index < end:
                 return at, before, index - register
             if end <= block << _BLOCK_BITS:
-                marks[block] = (at << _OFFSET_SHIFT) | register
+                marks[((end - 1) >> _BLOCK_BITS) + 1] = (at << _OFFSET_SHIFT) | register
             before, register = at, end
             at += _size(runs[at])
         raise CorruptError(f"there is no register {index}")
@@ -178,7 +178,7 @@ class SparseRegisters:
                 at += _size(runs[at])
 
 
-def _raised_registers(runs: bytes) -> vec[i64]:
+def nonzero(runs: bytes) -> vec[i64]:
     """Return `(index << 8) | value` for each register above 0. Raises CorruptError."""
     found = vec[i64]()
     register: i64 = 0
@@ -194,24 +194,3 @@ def _raised_registers(runs: bytes) -> vec[i64]:
     if register != REGISTERS:
         raise CorruptError(f"{register} registers, and not {REGISTERS}")
     return found
-
-
-def nonzero(runs: bytes) -> list[tuple[int, int]]:
-    """Return the index and value of each register above 0. Raises CorruptError."""
-    return [(int(each >> 8), int(each & 255)) for each in _raised_registers(runs)]
-
-
-def power_sum(runs: bytes, scale: int) -> tuple[int, int]:
-    """Return the sum of `scale >> value` for `nonzero`, and their number. Raises CorruptError."""
-    found, total = _raised_registers(runs), 0
-    for each in found:
-        total += scale >> int(each & 255)
-    return total, len(found)
-
-
-def expand(runs: bytes) -> bytes:
-    """Return the registers, a byte for each. Raises CorruptError."""
-    registers = bytearray(REGISTERS)
-    for each in _raised_registers(runs):
-        registers[each >> 8] = each & 255
-    return bytes(registers)

@@ -74,20 +74,3 @@ def test_long_bitmaps_behave_like_integers(monkeypatch, module, length: int) -> 
         for line, number in wanted.items():
             assert keys.run(f"BITOP {line}") == length
             assert keys.keyspace.get(b"d", 0) == number.to_bytes(length), line
-
-
-@pytest.mark.parametrize("largest", [0, 1, 12, 38, 39, 51, 63])
-def test_hyperloglogs_are_the_same_with_and_without_numpy(monkeypatch, largest: int) -> None:
-    outcomes = []
-    for module in (None, numpy_kernels):
-        use(monkeypatch, module)
-        draw, keys = random.Random(largest), Documents()
-        for key, least in (("a", 0), ("b", max(0, largest - 3))):
-            digits = "".join([f"{draw.randint(least, largest):02o}" for _ in range(16384)])
-            packed = int(digits, 8).to_bytes(12288, "little")
-            keys.run("SET", key, b"HYLL" + bytes(11) + b"\x80" + packed)
-        keys.run("PFADD sparse x y z")
-        lines = "PFCOUNT a b,PFCOUNT sparse a,PFMERGE sparse a,PFMERGE a b,GET sparse,GET a"
-        outcomes.append([keys.run(line) for line in lines.split(",")])
-    assert outcomes[0] == outcomes[1]
-    assert type(outcomes[1][0]) is int

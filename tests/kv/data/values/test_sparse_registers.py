@@ -9,11 +9,18 @@ from rafter_kv.data.values.sparse_registers import (
     REGISTERS,
     CorruptError,
     SparseRegisters,
-    expand,
+    nonzero,
 )
 
 # Few places side by side, so that runs are split and joined, and some far away.
 INDEXES = st.one_of(st.integers(0, 12), st.integers(REGISTERS - 6, REGISTERS - 1))
+
+
+def expand(runs: bytes) -> bytearray:
+    registers = bytearray(REGISTERS)
+    for each in nonzero(runs):
+        registers[each >> 8] = each & 255
+    return registers
 
 
 @given(st.lists(st.tuples(INDEXES, st.integers(1, 32)), max_size=60))
