@@ -1,7 +1,7 @@
 """Strings as arrays of bits. Bit 0 is the highest of the first byte."""
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from zlib import adler32
 
 from rafter_core.features import BIT_OPERATORS_LEVEL
@@ -48,6 +48,8 @@ reach. Up to 5 KiB, zlib also keeps the interpreter lock."""
 _ALL_ONES: Final = int.from_bytes(b"\xff" * _STEP_BYTES, "big")
 _NEWER_OPERATORS: Final = (b"DIFF", b"DIFF1", b"ANDOR", b"ONE")
 
+_Span: TypeAlias = bytes | memoryview
+
 command: Final = data_commands(group="bitmap")
 
 
@@ -56,7 +58,7 @@ def parse_bit_offset(text: bytes, bytes_max: int, width: int = 0) -> int:
 
     Raises CommandError if it is invalid or beyond a string of `bytes_max`.
     """
-    is_counted = width > 0 and text.startswith(b"#")
+    is_counted = width > 0 and len(text) > 0 and text[0] == ord("#")
     offset = parse_integer(text[1:] if is_counted else text)
     if offset is not None and is_counted:
         offset *= width
@@ -129,23 +131,31 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
     return count
 
 
-def _without_zero_blocks(value: Text, begin: int, end: int) -> bytes:
+def _span(value: Text, begin: int, end: int) -> _Span:
+    """Like `part_of`, but a long part of a plain string is not copied."""
+    if isinstance(value, bytes) and len(value) > _STEP_BYTES:
+        return memoryview(value)[begin:end]
+    return part_of(value, begin, end)
+
+
+def _without_zero_blocks(value: Text, begin: int, end: int) -> _Span:
     """Return a part of a string, less the blocks of zeros that are cheap to leave out."""
     if end - begin < BLOCK_BYTES:
         return part_of(value, begin, end)
     if isinstance(value, bytes) and not value.startswith(_ZERO_BLOCK, begin):
-        return value[begin:end]  # probably it has none
+        return _span(value, begin, end)  # probably it has none
     blocks = [
         part_of(value, at, min(at + BLOCK_BYTES, end)) for at in range(begin, end, BLOCK_BYTES)
     ]
     return b"".join([block for block in blocks if block != _ZERO_BLOCK])
 
 
-def _count_bits(block: bytes) -> int:
+def _count_bits(block: _Span) -> int:
     kernels = KERNELS.for_work(len(block)) if len(block) >= _KERNEL_BYTES_MIN else None
     if kernels is not None:
         return int(kernels.count_bits(block))
-    counts, total = block.translate(_BIT_COUNTS), 0  # twice as fast as by way of an integer
+    # Twice as fast as by way of an integer.
+    counts, total = bytes(block).translate(_BIT_COUNTS), 0
     for at in range(0, len(block), _SUMMED_BYTES):
         total += _adler32(counts[at : at + _SUMMED_BYTES], 0) & 0xFFFF
     return total
@@ -210,23 +220,22 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
     if not length:
         keyspace.remove(destination)
         return 0
-    parts: list[bytes] = []
+    parts: list[_Span] = []
     step_bytes = _STEP_BYTES * max(1, _SPAN_BYTES // _STEP_BYTES // len(values))
     for begin in range(0, length, step_bytes):
-        chunks = [part_of(value, begin, begin + step_bytes) for value in values]
+        chunks = [_span(value, begin, begin + step_bytes) for value in values]
         parts.append(_combined(operation, chunks))
         yield len(values) * len(parts[-1]) // BYTES_PER_STEP
     keyspace.put(destination, b"".join(parts), b"set")
     return length
 
 
-def _combined(operation: bytes, parts: list[bytes]) -> bytes:
+def _combined(operation: bytes, parts: list[_Span]) -> _Span:
     """Combine the chunks of all strings at one offset. Any of them may be short."""
     length = max(map(len, parts))
     kernels = KERNELS.for_work(length) if length >= _KERNEL_BYTES_MIN else None
     if kernels is not None:
-        combined: bytes = _applied(operation, parts, length, kernels.array_of).tobytes()
-        return combined
+        return memoryview(_applied(operation, parts, length, kernels.array_of))
     if length > _STEP_BYTES:
         steps = [
             [part[at : at + _STEP_BYTES] for part in parts] for at in range(0, length, _STEP_BYTES)
@@ -239,16 +248,16 @@ def _combined(operation: bytes, parts: list[bytes]) -> bytes:
 
 
 def _applied(
-    operation: bytes, parts: list[bytes], length: int, convert: Callable[[bytes], Any]
+    operation: bytes, parts: list[_Span], length: int, convert: Callable[[_Span], Any]
 ) -> Any:  # noqa: ANN401 - the type that `convert` returns
     """Apply an operation to padded chunks, which are converted to integers or read-only arrays."""
-    total = convert(parts[0].ljust(length, b"\0"))
+    total = convert(_padded(parts[0], length))
     if operation == b"NOT":
         return ~total
     # For ONE the bits that are set twice, else those of all strings but the first.
-    others = convert(b"\0")
+    others: Any = 0
     for part in parts[1:]:
-        number = convert(part.ljust(length, b"\0"))
+        number = convert(_padded(part, length))
         if operation == b"AND":
             total = total & number
         elif operation == b"OR":
@@ -265,6 +274,10 @@ def _applied(
     if operation == b"DIFF1":
         return others ^ (others & total)
     return total ^ (total & others) if operation in (b"DIFF", b"ONE") else total
+
+
+def _padded(part: _Span, length: int) -> _Span:
+    return part if len(part) == length else bytes(part).ljust(length, b"\0")
 
 
 def _unit(arguments: Arguments, at: int) -> int:
@@ -301,6 +314,7 @@ def _numbers(value: Text, begin: int, end: int) -> Iterator[tuple[int, int, int]
         begin += width
 
 
-def _number(part: bytes) -> int:
+def _number(span: _Span) -> int:
+    part = bytes(span)
     # Most long bitmaps have few bits: to compare is quicker than to convert.
     return 0 if part == _ZEROS else int.from_bytes(part, "big")

@@ -62,6 +62,13 @@ class LongString(Collection):
             )
         )
 
+    def block_around(self, begin: int, end: int) -> tuple[bytes, int]:
+        """Return bytes that contain `part(begin, end)`, and its offset in them. Seldom copies."""
+        number = begin // BLOCK_BYTES
+        if number < len(self._blocks) and end <= (number + 1) * BLOCK_BYTES:
+            return self._blocks[number], begin - number * BLOCK_BYTES
+        return self.part(begin, end), 0
+
     def write(self, begin: int, patch: bytes) -> None:
         """Overwrite the bytes from `begin` on. A gap before them is filled with zero bytes."""
         if begin > self._length:

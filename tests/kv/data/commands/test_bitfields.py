@@ -1,12 +1,15 @@
 """BITFIELD, beside a real redis-server."""
 
+from random import Random
+
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.data.commands.bitfields import bitfield
-from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX
-from rafter_kv.results import is_error
+from rafter_kv.data.state.keyspace import LEVEL_3_VALUE_BYTES_MAX, KeySpace
+from rafter_kv.data.values.long_string import BLOCK_BYTES, LongString
+from rafter_kv.results import CommandError, is_error
 from tests.differential.bitfields import COMMAND
 from tests.kv.data.state.kit import limited_to
 from tests.kv.differential import Pair
@@ -35,3 +38,26 @@ def test_the_lowest_numbers_saturate_as_in_redis(pair: Pair) -> None:
             number = b"%d" % (above - (1 << 63))
             steps = (b"OVERFLOW", b"SAT", b"SET", kind, b"0", number, b"GET", kind, b"0")
             pair.run([(b"BITFIELD", b"b", *steps)])
+
+
+def test_only_the_types_of_redis_are_accepted() -> None:
+    valid = {b"%c%d" % (sign, width) for sign in b"iu" for width in range(1, 65)} - {b"u64"}
+    texts = [b"", b"0", b"08", b"-1", b"+8", b"8x", b"1/", b":", b"65", b"99", b"100", b"008"]
+    for kind in [*valid, b"", b"u64", b"U8", b"x8", *[s + t for s in (b"i", b"u") for t in texts]]:
+        command = [b"BITFIELD", b"k", b"get", kind, b"0"]
+        if kind in valid:
+            assert bitfield(KeySpace(), command, 0) == [0]
+        else:
+            with pytest.raises(CommandError, match="Invalid bitfield type"):
+                bitfield(KeySpace(), command, 0)
+
+
+@pytest.mark.parametrize("form", [bytes, LongString])
+def test_fields_are_read_across_blocks_and_beyond_the_end(form: type) -> None:
+    text, keyspace = Random(1).randbytes(3 * BLOCK_BYTES + 3), KeySpace()
+    keyspace.put(b"k", form(text))
+    for edge in (BLOCK_BYTES, 3 * BLOCK_BYTES, 4 * BLOCK_BYTES):
+        around = int.from_bytes(text[edge - 8 : edge + 8].ljust(16, b"\0"))
+        for at in range(128 - 21):
+            command = [b"BITFIELD", b"k", b"GET", b"u21", b"%d" % (8 * edge - 64 + at)]
+            assert bitfield(keyspace, command, 0) == [(around >> (128 - 21 - at)) % (1 << 21)]
