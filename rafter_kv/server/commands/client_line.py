@@ -5,12 +5,17 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.server.front_end.message_hub import CHANNEL, KINDS, PATTERN, SHARD_CHANNEL
+from rafter_kv.server.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
 
 if TYPE_CHECKING:
     from rafter_kv.server.front_end.front_end import ClientConnection
 
 _PRINTABLE: Final = bytes(byte if 33 <= byte <= 126 else ord("?") for byte in range(256))
+_FIELDS: Final = (
+    b"id=%d addr=%b laddr=%b fd=%d name=%b age=%d idle=%d flags=%b db=%d sub=%d psub=%d ssub=%d "
+    b"multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=%d rbs=0 rbp=0 obl=0 oll=%d omem=%d "
+    b"tot-mem=%d events=r cmd=%b user=%b redir=%d resp=%d lib-name=%b lib-ver=%b%b\n"
+)
 
 
 def client_line(
@@ -22,31 +27,40 @@ def client_line(
     of CLIENT INFO and ACL LOG, and reject unknown fields.
     """
     name = command or client.last_name[:32].lower() or b"NULL"
-    subscriptions = ((),) * KINDS if client.subscriptions is None else client.subscriptions.names
     queued, input_bytes = client.queued, client.retained_bytes
     output_bytes = client.write_buffer_bytes
     total_bytes = client.standing_bytes + max(client.counted_bytes, input_bytes + output_bytes)
-    fields = [
-        b"id=%d" % client.client_id,
-        b"addr=%b laddr=%b" % (client.peer_address.encode(), client.local_address.encode()),
-        b"fd=%d name=%b" % (client.file_number, client.name),
-        b"age=%d" % int(now - client.connected_seconds),
-        b"idle=%d" % (0 if command else int(now - client.last_seconds)),
-        b"flags=%b db=%d" % (_flags(client), client.database),
-        b"sub=%d psub=%d" % (len(subscriptions[CHANNEL]), len(subscriptions[PATTERN])),
-        b"ssub=%d" % len(subscriptions[SHARD_CHANNEL]),
-        b"multi=%d" % (-1 if queued is None else len(queued.commands)),
-        b"qbuf=%d qbuf-free=0 argv-mem=0" % input_bytes,
-        b"multi-mem=%d rbs=0 rbp=0 obl=0" % (0 if queued is None else queued.size_bytes),
-        b"oll=%d omem=%d tot-mem=%d" % (client.unanswered_commands, output_bytes, total_bytes),
-        b"events=r cmd=%b user=%b" % (name.translate(_PRINTABLE), client.user.name),
-        b"redir=%d" % (-1 if client.tracking is None else client.tracking.redirect_id),
-        b"resp=%d" % client.protocol,
-        b"lib-name=%b lib-ver=%b" % (client.library_name, client.library_version),
-    ]
-    if wait:
-        fields.append(b"wait=%b" % wait.encode())
-    return b" ".join(fields) + b"\n"
+    return _FIELDS % (
+        client.client_id,
+        client.peer_address.encode(),
+        client.local_address.encode(),
+        client.file_number,
+        client.name,
+        int(now - client.connected_seconds),
+        0 if command else int(now - client.last_seconds),
+        _flags(client),
+        client.database,
+        _subscription_count(client, CHANNEL),
+        _subscription_count(client, PATTERN),
+        _subscription_count(client, SHARD_CHANNEL),
+        -1 if queued is None else len(queued.commands),
+        input_bytes,
+        0 if queued is None else queued.size_bytes,
+        client.unanswered_commands,
+        output_bytes,
+        total_bytes,
+        name.translate(_PRINTABLE),
+        client.user.name,
+        -1 if client.tracking is None else client.tracking.redirect_id,
+        client.protocol,
+        client.library_name,
+        client.library_version,
+        b" wait=" + wait.encode() if wait else b"",
+    )
+
+
+def _subscription_count(client: ClientConnection, kind: int) -> int:
+    return 0 if client.subscriptions is None else len(client.subscriptions.names[kind])
 
 
 def _flags(client: ClientConnection) -> bytes:

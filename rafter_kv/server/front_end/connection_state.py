@@ -70,6 +70,8 @@ class Event(Enum):
     WRONG_PASSWORD = auto()
     DELAY_OVER = auto()
 
+    __hash__ = object.__hash__  # that of `Enum` is interpreted
+
 
 _TRANSITIONS: Final[dict[Event, tuple[list[Enum], Enum]]] = {
     Event.QUIT: ([Stage.OPEN], Stage.QUITTING),

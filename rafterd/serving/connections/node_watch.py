@@ -86,6 +86,8 @@ class NodeWatch(CommandWatch):
         return self.ask([_LOOK], lambda _answers: OK, slot, position)
 
     def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
+        if self._shared.shards == 1:
+            return self.ask_own(query, join, slot, position)
 
         def finish(answers: list[Any]) -> None:
             deliver((slot,), (position,), (join(answers),))

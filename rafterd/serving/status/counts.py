@@ -11,7 +11,7 @@ words for its name, and one for the number of replies.
 
 from array import array
 from collections.abc import Callable, Iterator
-from operator import sub
+from typing import Final
 
 from rafter_kv.server.commands.table import COMMANDS
 from rafter_kv.server.front_end.front_end import ClientRegistry
@@ -26,23 +26,23 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
 from rafterd.counters import Counter
 from rafterd.multiraft.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
 
-SAMPLE_SECONDS = 1.0
+SAMPLE_SECONDS: Final = 1.0
 """The shortest time over which a rate is measured."""
 
-COMMAND_NAMES: tuple[bytes, ...] = tuple(
+COMMAND_NAMES: Final[tuple[bytes, ...]] = tuple(
     name
     for spec in COMMANDS.values()
     for name in (spec.name, *(part.name for part in spec.subcommands))
 )
-_ERROR_WORDS = 3
-_NAME_BYTES = 2 * WORD_BYTES
-_ERRORS_AT = STATISTICS_WORDS - ERRORS_MAX * _ERROR_WORDS
-_ROW_AT = {name: number * ROW_WORDS for number, name in enumerate(COMMAND_NAMES)}
+_ERROR_WORDS: Final = 3
+_NAME_BYTES: Final = 2 * WORD_BYTES
+_ERRORS_AT: Final = STATISTICS_WORDS - ERRORS_MAX * _ERROR_WORDS
+_ROW_AT: Final = {name: number * ROW_WORDS for number, name in enumerate(COMMAND_NAMES)}
 assert len(COMMAND_NAMES) * ROW_WORDS <= _ERRORS_AT, (
     "STATISTICS_WORDS is too small for all commands"
 )
 
-_RATES = (
+_RATES: Final = (
     (Counter.COMMANDS_TOTAL, Counter.COMMANDS_PER_SECOND),
     (Counter.CLIENT_BYTES_RECEIVED_TOTAL, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND),
     (Counter.CLIENT_BYTES_SENT_TOTAL, Counter.CLIENT_BYTES_SENT_PER_SECOND),
@@ -65,7 +65,10 @@ class CountReader:
         """Return the sum of each counter. `since_reset` suits only those that grow."""
         totals = self._shared.totals()
         for shard in range(self._shared.shards if self._since_reset else 0):
-            totals = [*map(sub, totals, self._shared.origin_words(shard)[:COUNTER_WORDS].tolist())]
+            origins: list[int] = self._shared.origin_words(shard)[:COUNTER_WORDS].tolist()
+            for counter, origin in enumerate(origins):
+                if origin:
+                    totals[counter] -= origin
         return totals
 
     def commands(self) -> dict[str, list[int]]:

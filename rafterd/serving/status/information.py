@@ -8,6 +8,7 @@ import time
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from itertools import accumulate
+from typing import Final
 
 from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.data.state.databases import DATABASES
@@ -21,15 +22,17 @@ from rafter_kv.server.front_end.monitoring.client_statistics import (
 )
 from rafterd.config.schema import Config
 from rafterd.counters import Counter, GroupCounter
-from rafterd.multiraft.counters import CounterId, GroupState
+from rafterd.multiraft.counters import GroupState
 from rafterd.multiraft.shared import TERM_BITS, SharedState
 from rafterd.resident_memory import node_resident_bytes
 from rafterd.serving.backups.saves import save_information
 from rafterd.serving.status.counts import CountReader, used_bytes
 
-_PERCENTILES = (50, 99, 99.9)
-_DECLARED = [
-    (counter, title, field, title == "Stats" and counter.name.endswith("_TOTAL"))
+_PERCENTILES: Final = (50, 99, 99.9)
+_KEYS_AT: Final[int] = int(GroupCounter.KEYS_OF_DATABASE)
+_EXPIRES_AT: Final[int] = int(GroupCounter.EXPIRES_OF_DATABASE)
+_DECLARED: Final = [
+    (int(counter), title, field, title == "Stats" and counter.name.endswith("_TOTAL"))
     for counter in Counter.ALL
     if counter.info
     for title, _, field in [counter.info.partition(".")]
@@ -50,7 +53,8 @@ def node_information(
 
     Keys are counted in `groups`, or in all groups with a replica on this node.
     """
-    errors = counts.errors()
+    errors, totals = counts.errors(), shared.totals()
+    local_groups = shared.local_groups()
     rows = sorted(counts.commands().items()) if with_commands else []
     sections: dict[str, dict[str, object]] = {
         "Server": _server(config, shared),
@@ -59,12 +63,12 @@ def node_information(
         "Persistence": save_information(shared),
         "Stats": {
             "instantaneous_input_kbps": _kilobytes(
-                shared, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND
+                totals[Counter.CLIENT_BYTES_RECEIVED_PER_SECOND]
             ),
-            "instantaneous_output_kbps": _kilobytes(shared, Counter.CLIENT_BYTES_SENT_PER_SECOND),
+            "instantaneous_output_kbps": _kilobytes(totals[Counter.CLIENT_BYTES_SENT_PER_SECOND]),
             "total_error_replies": sum(errors.values()),
         },
-        "CPU": _processor_seconds(shared),
+        "CPU": _processor_seconds(totals),
         "Commandstats": {f"cmdstat_{name}": _command_text(row) for name, row in rows},
         "Errorstats": {
             f"errorstat_{name}": f"count={count}" for name, count in sorted(errors.items())
@@ -75,10 +79,10 @@ def node_information(
             if row[CALLS]
         },
         "Search": {},
-        "Raft": _raft(config, shared, shard),
-        "Keyspace": _keyspace(shared, shared.local_groups() if groups is None else groups),
+        "Raft": _raft(config, shared, shard, local_groups),
+        "Keyspace": _keyspace(shared, local_groups if groups is None else groups),
     }
-    totals, since_reset = shared.totals(), counts.totals()
+    since_reset = counts.totals()
     for counter, title, field, is_reset in _DECLARED:
         sections[title][field] = (since_reset if is_reset else totals)[counter]
     return sections
@@ -121,13 +125,13 @@ def _human(size_bytes: int) -> str:
     return f"{size_bytes / 1024**power:.2f}{'BKMGT'[power]}" if power > 0 else f"{size_bytes}B"
 
 
-def _kilobytes(shared: SharedState, rate: CounterId) -> str:
-    return f"{shared.total(rate) / 1024:.2f}"
+def _kilobytes(size_bytes: int) -> str:
+    return f"{size_bytes / 1024:.2f}"
 
 
-def _processor_seconds(shared: SharedState) -> dict[str, object]:
-    system = shared.total(Counter.CPU_SYSTEM_MICROSECONDS_TOTAL)
-    user = max(0, shared.total(Counter.CPU_MICROSECONDS_TOTAL) - system)
+def _processor_seconds(totals: list[int]) -> dict[str, object]:
+    system = totals[Counter.CPU_SYSTEM_MICROSECONDS_TOTAL]
+    user = max(0, totals[Counter.CPU_MICROSECONDS_TOTAL] - system)
     return {
         "used_cpu_sys": f"{system / 1_000_000:.6f}",
         "used_cpu_user": f"{user / 1_000_000:.6f}",
@@ -150,8 +154,9 @@ def _latency_text(row: list[int]) -> str:
     )
 
 
-def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
-    local_groups = shared.local_groups()
+def _raft(
+    config: Config, shared: SharedState, shard: int, local_groups: list[int]
+) -> dict[str, object]:
     routes, states = shared.of_groups(GroupCounter.ROUTE), shared.of_groups(GroupCounter.STATE)
     return {
         "node_id": config.node.id,
@@ -169,12 +174,14 @@ def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
 
 
 def _keyspace(shared: SharedState, groups: Sequence[int]) -> dict[str, object]:
-    fields: dict[str, object] = {}
-    for number in range(DATABASES):
-        keys = shared.of_groups(GroupCounter.KEYS_OF_DATABASE + number)
-        keys_count = sum([keys[group] for group in groups]) if any(keys) else 0
-        if keys_count:
-            expires = shared.of_groups(GroupCounter.EXPIRES_OF_DATABASE + number)
-            expires_count = sum(expires[group] for group in groups)
-            fields[f"db{number}"] = f"keys={keys_count},expires={expires_count},avg_ttl=0"
-    return fields
+    keys, expires = [0] * DATABASES, [0] * DATABASES
+    for group in groups:
+        words: list[int] = shared.group_words(group).tolist()
+        for number in range(DATABASES):
+            keys[number] += words[_KEYS_AT + number]
+            expires[number] += words[_EXPIRES_AT + number]
+    return {
+        f"db{number}": f"keys={keys[number]},expires={expires[number]},avg_ttl=0"
+        for number in range(DATABASES)
+        if keys[number]
+    }

@@ -16,7 +16,7 @@ def ids(server: FakeServer, *filters: tuple[bytes, bytes]) -> list[bytes]:
     found: list[bytes] = []
 
     def ask() -> None:
-        later = answer([0, filters])
+        later = answer([0, [*filters]])
         assert isinstance(later, Later)
         later.begin(found.append)
 

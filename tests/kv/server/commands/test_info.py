@@ -57,6 +57,12 @@ def test_info_takes_several_sections_in_any_case(client: RawClient) -> None:
     assert client.command(b"INFO", b"nosuch") == b"$0\r\n\r\n"
 
 
+def test_a_percent_sign_in_a_field_is_shown_as_it_is(server: FakeServer, client: RawClient) -> None:
+    fields = {"errorstat_%s%": "count=%d"}
+    server.front_end.server_info = lambda *_, **__: {"Errorstats": fields}  # type: ignore[method-assign]
+    assert sections(client.command(b"INFO", b"errorstats")) == {"Errorstats": fields}
+
+
 def test_info_is_a_verbatim_string_in_resp3(client: RawClient) -> None:
     client.command(b"HELLO", b"3")
     assert client.command(b"INFO", b"cluster") == (
