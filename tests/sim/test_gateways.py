@@ -145,6 +145,16 @@ def test_a_node_that_thaws_does_not_repeat_a_config_set_that_another_has_execute
         assert ask(cluster, GATEWAY, "CONFIG GET timeout") == ["[b'timeout', b'700']"]
 
 
+def test_the_status_does_not_wait_long_for_a_frozen_first_node() -> None:
+    with scripted(gateways=1) as cluster:
+        shard = cluster.gateways[GATEWAY].shard
+        assert shard is not None
+        strike(cluster.nodes[shard.services._queries._nodes[0]], "freeze")
+        began_seconds = cluster.world.now
+        assert "nodes" in ask(cluster, GATEWAY, "RAFTER.STATUS")[0]
+        assert cluster.world.now - began_seconds < DELAY_SECONDS_MAX
+
+
 def strike_gateway(cluster: Cluster, fault: str) -> None:
     gateway = cluster.gateways[GATEWAY]
     if fault == "cut":

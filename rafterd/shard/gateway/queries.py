@@ -115,8 +115,13 @@ class NodeQueries:
         for then in waiters:
             then()
 
-    def request(self, make_query: Callable[[int], GuestQuery], finish: Finish) -> None:
-        """Pass on a client's command that may be repeated, and call `finish` later."""
+    def request(
+        self, make_query: Callable[[int], GuestQuery], finish: Finish, *, is_write: bool = True
+    ) -> None:
+        """Pass on a client's command that may be repeated, and call `finish` later.
+
+        A write gets more time at each node, since a repetition costs a log entry.
+        """
 
         def answered(answer: GuestAnswer | None) -> None:
             reply: Result = _NO_ANSWER if answer is None else _decode(answer, object, _NO_ANSWER)
@@ -125,7 +130,8 @@ class NodeQueries:
         if self._requests.is_full:
             self._loop.call_soon(finish, _TOO_MANY)
         else:
-            self._ask(make_query, answered, self._timeout_seconds, self._timeout_seconds / 3)
+            patience_seconds = self._timeout_seconds / 3 if is_write else PATIENCE_SECONDS
+            self._ask(make_query, answered, self._timeout_seconds, patience_seconds)
 
     def _ask(
         self,

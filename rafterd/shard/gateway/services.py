@@ -83,7 +83,9 @@ class GatewayServices(ClientServices[GatewayHost]):
         return sentinel_port(self.front, client.sentinel_requirepass)
 
     def _request_status(self, slot: ReplySlot, position: int) -> None:
-        self._queries.request(AskStatus, lambda reply: deliver((slot,), (position,), (reply,)))
+        self._queries.request(
+            AskStatus, lambda reply: deliver((slot,), (position,), (reply,)), is_write=False
+        )
 
     def _refuse(self, *arguments: Any) -> None:  # noqa: ANN401 - of any administrative request
         *_, slot, position = arguments
