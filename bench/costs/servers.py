@@ -15,6 +15,7 @@ import hiredis
 
 from bench.compare.members import directory_of
 from bench.transactions import cpu_time
+from rafter_kv.resp.request_encoding import pack_command
 from tests.cluster.kit import HOST, Cluster
 from tests.support.redis_server import running_redis_port
 
@@ -33,7 +34,7 @@ class Refused(RuntimeError):
 
 def packed(commands: Iterable[Command]) -> bytes:
     """Return commands in RESP."""
-    return b"".join(hiredis.pack_command(tuple(command)) for command in commands)  # type: ignore[arg-type]  # its stub allows only one word
+    return b"".join(map(pack_command, commands))
 
 
 class Link:
