@@ -42,6 +42,9 @@ if TYPE_CHECKING:
 
 ARGUMENTS_PER_PART_MAX: Final = 256
 """Arguments of a command that is not split by size, and of the subcommands of a larger one."""
+LONG_PART_ARGUMENTS_MAX: Final = 32_768
+_LONG_PART_BYTES_MAX: Final = 1 << 20
+"""The same for a `Division` that is incremental: about as much as one batch may hold."""
 SPLIT_BY_KEYS: Final = {
     Routing.SPLIT_SUM: Joining.SUM,
     Routing.SPLIT_ARRAY: Joining.ARRAY,
@@ -102,7 +105,8 @@ class Split:
     def values(self, results: list[Any]) -> Iterator[Result]:
         """Iterate over the values of array results, in the order of the command's arguments."""
         arrays: list[Any] = [
-            each.whole() if isinstance(each, PagedArray) else each for each in results
+            chain.from_iterable(each.pages()) if isinstance(each, PagedArray) else each
+            for each in results
         ]
         if len(self.by_group) == 1:
             return chain.from_iterable(arrays)
@@ -149,7 +153,7 @@ def _by_members(division: Division, command: list[bytes]) -> Incremental[list[li
         surplus = (ARGUMENTS_PER_PART_MAX - len(command)) % step
         parts = [command[: ARGUMENTS_PER_PART_MAX - surplus]]
     else:
-        head = command[:first]
+        head, part_bytes = command[:first], 0
         size = max(1, (ARGUMENTS_PER_PART_MAX - first) // step) * step
         for begin in range(first, len(command), size):
             members = command[begin : begin + size]
@@ -157,9 +161,34 @@ def _by_members(division: Division, command: list[bytes]) -> Incremental[list[li
             if wrong is not None:
                 parts = [head + wrong]
                 break
-            parts.append(head + members)
+            size_bytes = _bytes_of(members)
+            part_bytes += size_bytes
+            if parts and _fits_long_part(division, len(parts[-1]) + len(members), part_bytes):
+                parts[-1].extend(members)
+            else:
+                parts.append(head + members)
+                part_bytes = size_bytes
             yield size if division.check is None else 4 * size
     return parts
+
+
+def _fits_long_part(division: Division, count: int, size_bytes: int) -> bool:
+    is_short = count <= LONG_PART_ARGUMENTS_MAX and size_bytes <= _LONG_PART_BYTES_MAX
+    return division.is_incremental and is_short
+
+
+def _is_divided(division: Division, command: list[bytes]) -> bool:
+    """Return whether a large command has too many members, or too long ones, for one part."""
+    count = len(command)
+    may_fit = _fits_long_part(division, count, 0)
+    return not (may_fit and _fits_long_part(division, count, _bytes_of(command)))
+
+
+def _bytes_of(words: list[bytes]) -> int:
+    size_bytes = 0
+    for word in words:
+        size_bytes += len(word)
+    return size_bytes
 
 
 def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:
@@ -190,7 +219,8 @@ def scatter(
         if _begins_across(front_end.table, spec, command) and _becomes_transaction(spec, slot):
             slot.connection.execute_alone(slot, position, command)  # which splits it
             return 0
-        if spec.division is not None or spec.routing in SPLIT_BY_KEYS:
+        division = spec.division
+        if spec.routing in SPLIT_BY_KEYS if division is None else _is_divided(division, command):
             hold = slot.connection.hold(WaitReason.COMMAND)
             front_end.slices.begin(_submit_large(front_end, spec, command, slot, position, hold))
             return 0
