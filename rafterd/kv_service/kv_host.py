@@ -107,8 +107,8 @@ class KvHost(KvRouting, GroupHost):
 
     def _locks(self) -> Locks:
         for service in self.services.values():
-            if not service.locked_keys.is_idle:
-                yield from service.locked_keys.keys_by_transaction().items()
+            for lock in service.locked_keys.locks():
+                yield lock.number, lock.keys
 
     def _deliver_feeds(self, group: int) -> None:
         self._blocked_feeds.watch(group)
