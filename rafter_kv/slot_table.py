@@ -6,7 +6,7 @@ from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rafter_kv.slots import SLOT_COUNT, SlotRange, slot_ranges
+from rafter_kv.slots import SLOT_COUNT, SlotRange, slot_of, slot_ranges
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -14,6 +14,10 @@ if TYPE_CHECKING:
 
 MOVED: Final = "-RAFTER.MOVED"
 """The result of a command that was routed by an outdated table, and so was not executed."""
+
+
+SEVERAL: Final = -1
+"""In place of a group: the keys are in more than one, or may be."""
 
 
 class SlotTable:
@@ -37,6 +41,18 @@ class SlotTable:
             raise ValueError(f"a slot table has an epoch of at least 0, and {SLOT_COUNT} slots")
         self.groups: list[int] = sorted({each.group for each in ranges})
         """The groups that own slots, in ascending order."""
+
+    def owner_of(self, keys: list[bytes]) -> int:
+        """Return the group of all these keys, SEVERAL, or 0 if there are none."""
+        if len(self.groups) == 1 and keys:
+            return self.groups[0]
+        owner = 0
+        for key in keys:
+            group = self.group_by_slot[slot_of(key)]
+            if owner and group != owner:
+                return SEVERAL
+            owner = group
+        return owner
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, SlotTable) and self.pack() == other.pack()

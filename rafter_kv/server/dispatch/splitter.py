@@ -7,12 +7,14 @@ executes its subcommands atomically, and the connection is held until they are s
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.sessions.completion import deliver
+from rafter_core.sessions.session import kept_bytes
 from rafter_core.slices import Incremental, Slices, Work
+from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.command_spec import CommandSpec, Division, Joining, Routing
 from rafter_kv.data.commands.event_scope import as_one_command
 from rafter_kv.data.script_requests import RUN, is_logged
@@ -22,6 +24,7 @@ from rafter_kv.results import (
     PagedArray,
     Result,
     is_error,
+    needs_pages,
     paginate,
     wrong_arity,
 )
@@ -32,7 +35,7 @@ from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.server.front_end.overload.control import ABANDONED
 from rafter_kv.server.front_end.wait_reasons import WaitReason
-from rafter_kv.slot_table import SlotTable
+from rafter_kv.slot_table import SEVERAL, SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern
 
 if TYPE_CHECKING:
@@ -52,8 +55,6 @@ SPLIT_BY_KEYS: Final = {
 }
 BY_KEYS: Final = (*SPLIT_BY_KEYS, Routing.TOGETHER)
 """The routings of commands that name several keys, and do not block."""
-SEVERAL: Final = -1
-"""In place of a group: the keys are in more than one, or may be."""
 
 
 class Split:
@@ -73,24 +74,34 @@ class Split:
 
         Every subcommand ends with the arguments that follow the keys, such as a JSON path.
         """
-        step, name, tail = spec.key_step, spec.name, command[_end_of_keys(spec, command) :]
-        # MSETNX sets all keys or none, which no subcommand can decide.
-        arguments_max = len(command) if name == b"MSETNX" else ARGUMENTS_PER_PART_MAX
-        at = spec.first_key + step * len(self._owners)
+        step, at = spec.key_step, spec.first_key + spec.key_step * len(self._owners)
+        words: dict[int, list[bytes]] = {}
         for group in owners:
-            parts = self.by_group.get(group)
-            if parts is None:
-                parts = self.by_group[group] = [[name, *tail]]
-            elif len(parts[-1]) + step > arguments_max:
-                parts.append([name, *tail])
-            part = parts[-1]
-            for position in range(at, at + step):
-                if tail:
-                    part.insert(-len(tail), command[position])
-                else:
-                    part.append(command[position])
-            at += step
+            own = words.get(group)
+            if own is None:
+                own = words[group] = []
+            end = at + step
+            while at < end:
+                own.append(command[at])
+                at += 1
         self._owners += owners
+        for group, own in words.items():
+            self.add_words(spec, command, group, own)
+
+    def add_words(
+        self, spec: CommandSpec, command: list[bytes], group: int, words: list[bytes]
+    ) -> None:
+        """Add at most a subcommand's worth of keys of one group, with their values."""
+        tail = command[_end_of_keys(spec, command) :]
+        parts = self.by_group.setdefault(group, [])
+        # MSETNX sets all keys or none, which no subcommand can decide.
+        if parts and (
+            len(parts[-1]) + len(words) <= ARGUMENTS_PER_PART_MAX or spec.name == b"MSETNX"
+        ):
+            end = len(parts[-1]) - len(tail)
+            parts[-1][end:end] = words
+        else:
+            parts.append([spec.name, *words, *tail])
 
     def combine(self, results: list[Result]) -> Result:
         """Return the result of the whole command. No subcommand may have failed."""
@@ -117,10 +128,9 @@ class Split:
         return map(next, map(of_group.__getitem__, self._owners))
 
 
-def splitting(
-    spec: CommandSpec, command: list[bytes], group_by_slot: Sequence[int]
-) -> Incremental[Split]:
+def splitting(spec: CommandSpec, command: list[bytes], table: SlotTable) -> Incremental[Split]:
     """Split a command incrementally: by members if it has a `Division`, otherwise by keys."""
+    group_by_slot = table.group_by_slot
     if spec.division is not None:
         split = Split(spec.division.joining)
         parts = yield from _by_members(spec.division, command)
@@ -129,12 +139,17 @@ def splitting(
         split.by_group[group] = as_one_command(parts) if split.is_enclosed else parts
         return split
     split = Split(SPLIT_BY_KEYS[spec.routing])
-    end = _end_of_keys(spec, command)
-    size = ARGUMENTS_PER_PART_MAX // spec.key_step * spec.key_step  # each page begins with a key
+    step, end = spec.key_step, _end_of_keys(spec, command)
+    size = (ARGUMENTS_PER_PART_MAX + spec.last_key) // step * step  # besides the name and the tail
     for begin in range(spec.first_key, end, size):
-        keys = command[begin : min(begin + size, end) : spec.key_step]
-        split.add_keys(spec, command, [group_by_slot[slot_of(key)] for key in keys])
-        yield 2 * len(keys)
+        stop = min(begin + size, end)
+        if len(table.groups) == 1:
+            split.add_words(spec, command, table.groups[0], command[begin:stop])
+            yield (stop - begin) // 8
+        else:
+            keys = command[begin:stop:step]
+            split.add_keys(spec, command, [group_by_slot[slot_of(key)] for key in keys])
+            yield len(keys)
     return split
 
 
@@ -288,7 +303,7 @@ def _submit_large(
 ) -> Work:
     while True:
         table = front_end.table
-        split = yield from splitting(spec, command, table.group_by_slot)
+        split = yield from splitting(spec, command, table)
         if front_end.table is table:
             break
     if slot.is_abandoned():  # the commands before it may have been dropped meanwhile
@@ -325,18 +340,33 @@ class LargeGather(Gather):
         firsts = [self.replies[at] for at in (0, *accumulate(map(len, groups[:-1])))]
         if any(map(is_error, firsts)):
             self.replies = firsts
-        if split.joining is Joining.ARRAY and not any(map(is_error, self.replies)):
+        if split.joining is Joining.ARRAY and _make_long_array(self.replies):
             self._slices.begin(self._deliver(PagedArray("", paginate(split.values(self.replies)))))
             self.replies = []
         else:
             super().complete()
         split.by_group = {}
-        self._slices.lazy_free([*chain.from_iterable(groups)])
+        if len(self.times) * ARGUMENTS_PER_PART_MAX > INLINE_BUDGET:
+            self._slices.lazy_free([*chain.from_iterable(groups)])
 
     def _deliver(self, array: PagedArray) -> Work:
         stored = yield from array.stored()
         self._parent.times[self._position] += sum(self.times)
         deliver((self._parent,), (self._position,), (stored,))
+
+
+def _make_long_array(results: list[Result]) -> bool:
+    """Return whether no part has failed, and their arrays together need pages."""
+    if any(map(is_error, results)):
+        return False
+    count = size_bytes = 0
+    for result in results:
+        if not isinstance(result, list):
+            return True
+        count, size_bytes = count + len(result), size_bytes + kept_bytes(result)
+        if needs_pages(count, size_bytes):
+            return True
+    return False
 
 
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
@@ -376,11 +406,7 @@ def owner_of(table: SlotTable, spec: CommandSpec, command: Arguments) -> int:
     """Return the group of all keys that a command may touch, SEVERAL, or 0 if it has none."""
     if spec.is_keyless:
         return SEVERAL
-    owner = 0
-    for key in spec.keys(command):
-        owner = joint_owner(owner, table.group_by_slot[slot_of(key)])
-        if owner == SEVERAL:
-            return SEVERAL
+    owner = table.owner_of(spec.keys(command))
     for pattern in spec.patterns(command):
         slot = slot_of_pattern(pattern)
         owner = SEVERAL if slot is None else joint_owner(owner, table.group_by_slot[slot])
@@ -397,8 +423,8 @@ def owners_of(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> list
     if len(table.groups) == 1:
         return [table.groups[0]]
     group_by_slot = table.group_by_slot
-    positions = () if is_malformed(spec, command) else spec.key_positions(command)
-    return [group_by_slot[slot_of(command[at])] for at in positions] or [table.groups[0]]
+    keys = [] if is_malformed(spec, command) else spec.keys(command)
+    return [group_by_slot[slot_of(key)] for key in keys] or [table.groups[0]]
 
 
 def _differ(owners: list[int]) -> bool:

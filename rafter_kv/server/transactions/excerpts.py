@@ -18,6 +18,7 @@ from itertools import islice
 from typing import Any, Final
 
 from rafter_core.features import FEATURE_LEVEL
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import pages_of
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, CommandSpec
@@ -189,9 +190,13 @@ class Excerpts:
         """Return the elements of a reply to a valid read, which count as copied bytes."""
         if not isinstance(reply, list):
             raise ScriptStopped(TOO_LARGE)
-        for page in pages_of(reply):
-            self._copied.reserve(sum([len(each) for each in page if isinstance(each, bytes)]))
-            self._fiber.spend(len(page))
+        for begin in range(0, len(reply), STEPS_PER_SLICE):
+            end, size_bytes = min(begin + STEPS_PER_SLICE, len(reply)), 0
+            for at in range(begin, end):
+                each = reply[at]
+                size_bytes += len(each) if isinstance(each, bytes) else 0
+            self._copied.reserve(size_bytes)
+            self._fiber.spend(end - begin)
         return reply[1:] if reply and isinstance(reply[0], str) else reply
 
     def _put(self, key: bytes, members: list[Any], values: list[Any]) -> None:
@@ -302,9 +307,10 @@ class Excerpts:
         union: list[Any] = [SET]
         for page in self._pages_of_sets(keys):
             for member in page:
-                similar = seen[hash(member) % len(seen)]
-                if member not in similar:
-                    similar.add(member)
+                similar = seen[hash(member) % len(seen) if len(seen) > 1 else 0]
+                count = len(similar)
+                similar.add(member)
+                if len(similar) > count:
                     union.append(member)
             self._fiber.spend(len(page))
         while seen:
@@ -350,7 +356,7 @@ class Excerpts:
         common: list[bytes] = []
         columns: list[list[Any]] = []
         for members in self._samples(keys[0], limit):
-            common, columns = [], [[] for _ in keys]
+            common, columns = [], [] if is_counted or is_listed else [[] for _ in keys]
             found = self._look_up(keys if needs_scores else keys[1:], members)
             if not needs_scores:
                 found.insert(0, [1.0] * len(members))

@@ -3,22 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from enum import Enum, auto
+from itertools import chain
+from typing import Any, Final
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Incremental
-from rafter_kv.data.machine.steps import ONLY_KEY, keys_of
+from rafter_kv.data.machine.steps import ONLY_KEY, listed_keys
 from rafter_kv.data.state.databases import split_database, with_database
-from rafter_kv.results import Result
+from rafter_kv.results import SET, Result, is_error, needs_pages
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.contention import size_of
 from rafter_kv.server.transactions.division import Division
 from rafter_kv.server.transactions.outcomes import DONE
+from rafter_kv.server.transactions.planner import Method, Plan
 from rafter_kv.server.transactions.read_pages import PAGE_KEYS, Page, Pages
+from rafter_kv.server.transactions.stream_parts import STREAMS_PER_PART, StreamParts
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 
 _SMALL_BYTES: Final = 16 << 10
+_SET_BYTES: Final = 1 << 10
+"""What a set counts for in the size of a request, so that few share a round."""
+_SET_OPERATIONS: Final = frozenset((b"SINTER", b"SUNION", b"SDIFF"))
+
+
+class Need(Enum):
+    """What a request needs besides the results in its pages."""
+
+    NOTHING = auto()
+    OTHER_READS = auto()
+    """It begins a new attempt."""
+    LOCKS = auto()
 
 
 class ReadRequest:
@@ -75,6 +91,10 @@ class ReadRequest:
             if page.version:
                 page.keys += self._keys_at(at)
 
+    def take_results(self) -> Need:
+        """Look at the results in its pages, which may not have been current at one moment."""
+        return Need.NOTHING
+
     def answer(self) -> None:
         """End the transaction with the results in its pages."""
         raise NotImplementedError
@@ -99,7 +119,10 @@ class MgetRequest(ReadRequest):
     def answer(self) -> None:
         positions = self.positions
         values: list[Result] = [page.values[positions[at]] for at, page in enumerate(self.pages)]
-        self.transaction.steps[0].charge(sum(page.ticks_per_string() for page in self.pages))
+        ticks = 0
+        for page in self.pages:
+            ticks += page.ticks_per_string()
+        self.transaction.steps[0].charge(ticks)
         self.transaction.finish(DONE, [values])
 
     def _add_pieces(self, pages: Pages) -> None:
@@ -113,6 +136,110 @@ class MgetRequest(ReadRequest):
 
     def _keys_at(self, at: int) -> list[bytes]:
         return [self._keys[at]]
+
+
+class JoinedRequest(ReadRequest):
+    """One command whose result is made here from those of other reads, which are its pieces.
+
+    With locks it would be an interactive transaction.
+    """
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        super().__init__(transaction, table)
+        self._command = transaction.steps[0].command
+        self._results: list[Any] = []
+        self.size_bytes = size_of(self._command)
+
+    def take_results(self) -> Need:
+        """Different errors do not tell which of them the command meets first."""
+        self._results = [page.results[self.positions[at]] for at, page in enumerate(self.pages)]
+        errors = {result for result in self._results if is_error(result)}
+        return Need.LOCKS if len(errors) > 1 else Need.NOTHING if errors else self._need()
+
+    def answer(self) -> None:
+        for at, page in enumerate(self.pages):
+            self.transaction.steps[0].charge(page.times[1 + self.positions[at]])
+        errors: list[Result] = [result for result in self._results if is_error(result)]
+        self.transaction.finish(DONE, errors[:1] or [self._joined()])
+
+    def is_one_read(self, pieces: set[int]) -> bool:
+        return len(pieces) == len(self._keys_at(min(pieces))) == 1
+
+    def _add_pieces(self, pages: Pages) -> None:
+        database = self.transaction.steps[0].database
+        for at, group in enumerate(self.groups):
+            page = pages.with_room(group, database)
+            self.pages.append(page)
+            self.positions.append(len(page.commands))
+            page.commands.append(with_database(database, self._read_at(at)))
+            page.keys += self._keys_at(at)
+
+    def _need(self) -> Need:
+        return Need.NOTHING
+
+    def _read_at(self, at: int) -> list[bytes]:
+        raise NotImplementedError
+
+    def _joined(self) -> Result:
+        raise NotImplementedError
+
+
+class StreamsRequest(JoinedRequest):
+    """An XREAD with valid options. Its pieces are `StreamPart`s."""
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        super().__init__(transaction, table)
+        self._divided = divided = StreamParts(self._command, STREAMS_PER_PART)
+        divided.divide(table, 0, len(divided.keys))
+        self.groups = [part.group for part in divided.parts]
+
+    def _read_at(self, at: int) -> list[bytes]:
+        return self._divided.command_of(self._divided.parts[at])
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        return [*self._divided.parts[at].positions]
+
+    def _joined(self) -> Result:
+        return self._divided.joined(self._results)
+
+
+class SetsRequest(JoinedRequest):
+    """A SINTER, SUNION or SDIFF. It reads the sizes of its sets, and then the members if few."""
+
+    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
+        super().__init__(transaction, table)
+        self.groups = [table.group_by_slot[slot_of(key)] for key in self._command[1:]]
+        self.size_bytes += _SET_BYTES * len(self.groups)
+        self._has_sizes = False
+
+    def _need(self) -> Need:
+        if not self._has_sizes:
+            self._has_sizes, self.attempts = True, 0
+            return Need.LOCKS if needs_pages(sum(self._results), 0) else Need.OTHER_READS
+        if not all(isinstance(result, list) for result in self._results):
+            return Need.LOCKS
+        count = sum([len(result) - 1 for result in self._results])  # they may have grown
+        return Need.LOCKS if needs_pages(count, 0) else Need.NOTHING
+
+    def _read_at(self, at: int) -> list[bytes]:
+        return [b"SMEMBERS" if self._has_sizes else b"SCARD", self._command[1 + at]]
+
+    def _keys_at(self, at: int) -> list[bytes]:
+        return [self._command[1 + at]]
+
+    def _joined(self) -> Result:
+        """Return the members in the order that one group gives them."""
+        sets: list[list[bytes]] = [result[1:] for result in self._results]
+        if self._command[0] == b"SUNION":
+            return [SET, *dict.fromkeys(chain.from_iterable(sets))]
+        is_shared = self._command[0] == b"SINTER"
+        if is_shared:
+            sets.sort(key=len)
+        kept = sets[0]
+        for members in sets[1:]:
+            other = set(members)
+            kept = [member for member in kept if (member in other) == is_shared]
+        return [SET, *kept]
 
 
 class SingleKeysRequest(ReadRequest):
@@ -159,12 +286,12 @@ class DividedRequest(ReadRequest):
         cost = 0
         for group, part in self.division.parts.items():
             for commands in _pieces(part.commands):
-                keys = keys_of(commands)
+                keys = listed_keys(commands)
                 if keys is None:
                     return False
                 self.groups.append(group)
                 self._commands.append(commands)
-                self._keys.append([*keys])
+                self._keys.append(keys)
                 if self.is_small:
                     self.size_bytes += sum([size_of(each) for each in commands])
                 cost += max(len(keys), len(commands))
@@ -203,11 +330,20 @@ class DividedRequest(ReadRequest):
         return self._keys[at]
 
 
-def undivided(transaction: Transaction, table: SlotTable) -> ReadRequest | None:
-    """Return the request for a read that is not large, unless it needs a costly `Division`."""
-    steps = transaction.steps
-    if len(steps) == 1 and steps[0].command[0] == b"MGET" and not transaction.is_atomic:
-        return MgetRequest(transaction, table)
+def undivided(transaction: Transaction, table: SlotTable, chosen: Plan) -> ReadRequest | None:
+    """Return the request for a cross-group read that needs neither locks nor a `Division`."""
+    steps, is_versioned = transaction.steps, chosen.method is Method.VERSIONED_READ
+    if len(steps) == 1 and not transaction.is_atomic and not needs_pages(len(steps[0].command), 0):
+        name = steps[0].command[0]
+        if name == b"MGET" and is_versioned:
+            return MgetRequest(transaction, table)
+        if chosen.is_interactive and not transaction.is_interactive:
+            if name == b"XREAD":
+                return StreamsRequest(transaction, table)
+            if name in _SET_OPERATIONS and len(steps[0].command) * _SET_BYTES < _SMALL_BYTES:
+                return SetsRequest(transaction, table)
+    if not is_versioned or chosen.is_large:
+        return None
     if all(step.hash_slot >= 0 and step.command[0] in ONLY_KEY for step in steps):
         return SingleKeysRequest(transaction, table)
     return None

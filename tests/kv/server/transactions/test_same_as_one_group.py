@@ -22,8 +22,33 @@ def sets(random: Random) -> tuple[list[str], list[str]]:
         keys, to = " ".join(random.choices([*"aabbcc", "none"], k=3)), random.choice("cd")
         checks += [f"SINTER {keys}", f"SINTERCARD 3 {keys} LIMIT {random.choice((0, 7))}"]
         checks += [f"SUNION {keys}", f"PEXPIRE {to} 900000", f"SUNIONSTORE {to} {keys}"]
-        checks += [f"SMEMBERS {to}", f"TTL {to}"]
+        checks += [f"SMEMBERS {to}", f"TTL {to}", f"SDIFF {keys}"]
     return fill, checks
+
+
+def small_sets(random: Random) -> tuple[list[str], list[str]]:
+    fill = [
+        f"SADD {key} " + " ".join(f"{prefix}{n}" for n in random.sample(range(12), count))
+        for prefix in [random.choice(("", "m"))]
+        for key in "abcd"
+        for count in [random.randrange(1, 12)]
+    ]
+    checks = [
+        f"{name} " + " ".join(random.choices([*"aabbccdd", "none", "text"], k=count))
+        for name in ("SINTER", "SUNION", "SDIFF")
+        for count in (2, 2, 3, 4, 14, 20)
+    ]
+    return [*fill, "SET text 1"], checks
+
+
+def many_keys(random: Random) -> tuple[list[str], list[str]]:
+    checks = []
+    for count in (random.randrange(120, 135), random.randrange(250, 260), 700, 2100):
+        keys = [f"k{random.randrange(count)}" for _ in range(count)]
+        checks.append("MSET " + " ".join(f"{key} {at}" for at, key in enumerate(keys)))
+        checks.append("DEL " + " ".join(random.sample(keys, count // 2)))
+        checks += [f"{name} " + " ".join(keys) for name in ("MGET", "EXISTS")]
+    return [], checks
 
 
 def sorts(random: Random) -> tuple[list[str], list[str]]:
@@ -66,12 +91,15 @@ def compare(clients: list[Client], case: Case, seed: int) -> None:
     for client in clients:
         client.pipeline("FLUSHALL", *fill)
     for line in checks:
-        assert clients[1].run(line) == clients[0].run(line), line
+        expected = clients[0].run(line)
+        assert clients[1].run(line) == expected, line
+        if line.split()[0] in ("SDIFF", "SINTER", "SUNION", "XREAD"):  # alone they take no locks
+            assert clients[1].multi(line) == [expected], line
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("case", [sets, sorts, streams])
+@pytest.mark.parametrize("case", [sets, small_sets, many_keys, sorts, streams])
 def test_replies_and_their_order_are_the_same(clients: list[Client], case: Case, seed: int) -> None:
     compare(clients, case, seed)
 

@@ -1,0 +1,96 @@
+"""XREAD and operations on small sets read several groups atomically, and without locks."""
+
+from typing import Any
+
+import pytest
+
+from rafter_kv.data.machine.steps import VERSION
+from rafter_kv.data.script_requests import OPEN
+from rafter_kv.results import BY_KEY, PAGE_VALUES, WRONG_TYPE, PagedArray, array_of
+from rafter_kv.server.transactions.stream_parts import STREAMS_PER_PART, StreamParts
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_ranges
+from tests.kv.server.transactions.kit import Client, connected
+
+
+def between_reads(client: Client, name: bytes, *lines: str) -> None:
+    """Execute commands after the first read of this name, before the next group is asked."""
+    front: Any = client.front
+    submit, groups = front.submit, []
+
+    def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+        if command[0] == name:
+            groups.append(group)
+        if command[0] == VERSION and groups and group != groups[0]:
+            front.submit = submit
+            for words in [line.encode().split() for line in lines]:
+                front.execute(front.group_of(words[1]), words, front.lanes.now_ms())
+        submit(group, command, *rest)
+
+    front.submit = interrupted
+
+
+def test_they_take_no_locks() -> None:
+    with connected() as client:
+        client.pipeline("SADD a 1 2", "SADD b 2 3", "XADD c 1-1 f v")
+        client.lanes.traffic.clear()
+        assert client.run("SINTER a b") == [b"2"]
+        assert client.run("SUNION a b") == [b"1", b"2", b"3"]
+        assert client.run("SDIFF a b") == [b"1"]
+        assert client.run("SINTER a c") == client.run("XREAD STREAMS a c 0 0") == WRONG_TYPE
+        assert client.run("XREAD STREAMS {a}s c 0 0") == [[b"c", [[b"1-1", [b"f", b"v"]]]]]
+        assert not client.lanes.traffic
+
+
+@pytest.mark.parametrize(
+    ("name", "result"), [("SINTER", []), ("SUNION", [b"1", b"x", b"2"]), ("SDIFF", [b"1", b"x"])]
+)
+def test_a_member_that_moves_between_the_reads_is_seen_in_one_set(
+    name: str, result: list[bytes]
+) -> None:
+    with connected() as client:
+        client.pipeline("SADD a 1", "SADD b 2 x")
+        if name == "SINTER":
+            client.pipeline("SADD a x", "SREM b x")
+            between_reads(client, b"SMEMBERS", "SREM a x", "SADD b x")
+        else:
+            between_reads(client, b"SMEMBERS", "SREM b x", "SADD a x")
+        assert client.run(f"{name} a b") == result
+
+
+def test_an_entry_is_not_seen_without_an_earlier_one_of_another_group() -> None:
+    with connected() as client:
+        between_reads(client, b"XREAD", "XADD a 1-1 f v", "XADD b 1-1 f v")
+        assert [key for key, _ in client.run("XREAD STREAMS a b 0 0")] == [b"a", b"b"]
+
+
+def test_the_first_stream_that_fails_decides_the_error() -> None:
+    with connected() as client:
+        client.run("SET b text")
+        assert client.run("XREAD STREAMS a b {a}s 0 0 bad") == WRONG_TYPE
+        assert "Invalid stream ID" in client.run("XREAD STREAMS {b}s a b 0 bad 0")
+
+
+def test_long_ranges_of_streams_stay_in_pages() -> None:
+    divided = StreamParts(b"XREAD STREAMS b a {b}s 0 0 0".split(), STREAMS_PER_PART)
+    divided.divide(SlotTable(0, slot_ranges(4)), 0, 3)
+    entries = PagedArray()
+    entries.extend([b"long", b"range"])
+    of_b = array_of(BY_KEY, [b"b", entries, b"{b}s", [b"third"]])
+    joined = divided.joined([of_b, [BY_KEY, b"a", [b"second"]]])
+    assert isinstance(joined, PagedArray)
+    expected = [BY_KEY, b"b", [b"long", b"range"], b"a", [b"second"], b"{b}s", [b"third"]]
+    assert joined.whole() == expected
+
+
+@pytest.mark.parametrize("grows_meanwhile", [False, True])
+def test_large_sets_are_read_under_locks(grows_meanwhile: bool) -> None:
+    fill = "SADD b " + " ".join(map(str, range(4 * PAGE_VALUES + 1)))
+    with connected() as client:
+        client.run("SADD a 7 x")
+        if grows_meanwhile:
+            between_reads(client, b"SMEMBERS", fill)
+        else:
+            client.run(fill)
+        assert client.run("SINTER a b") == [b"7"]
+        assert client.requests(OPEN)
