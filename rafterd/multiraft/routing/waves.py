@@ -41,6 +41,10 @@ class BatchSender:
         """Whether `form_batches` would look at any group."""
         raise NotImplementedError
 
+    def waiting_count(self) -> int:
+        """Return how many commands wait in the groups that `form_batches` would look at."""
+        raise NotImplementedError
+
     def form_batches(self) -> None:
         """Form batches and send those that can be sent."""
         raise NotImplementedError

@@ -8,7 +8,7 @@ from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_routing import KvRouting
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.host.interfaces import LinkOwner
-from rafterd.multiraft.routing.waves import Waves
+from rafterd.shard.gateway.gathering import GatheringWaves
 from rafterd.shard.gateway.rounds import GatewayRounds
 
 
@@ -31,7 +31,7 @@ class GatewayHost(KvRouting):
         self._add_router(members)
         self._add_kv_routing()
         self.rounds.rerouter = self.rerouter
-        self.rounds.waves = Waves(self.router, self.rounds, loop.time)
+        self.rounds.waves = GatheringWaves(self.router, self.rounds, loop.time)
 
     def tick(self) -> None:
         """Advance the repetition of commands by one tick of raft."""
