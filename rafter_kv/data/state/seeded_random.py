@@ -7,10 +7,11 @@ of earlier random commands in it.
 from collections.abc import Callable
 from typing import Final
 
-from xxhash import xxh3_64_intdigest
+from librt.strings import read_u32_be
+from xxhash import xxh3_64_digest
 
 _SEED_MASK: Final = (1 << 64) - 1
-_digest: Final[Callable[[bytes, int], int]] = xxh3_64_intdigest
+_digest: Final[Callable[[bytes, int], bytes]] = xxh3_64_digest
 
 
 class SeededRandom:
@@ -25,4 +26,7 @@ class SeededRandom:
     def below(self, limit: int) -> int:
         """Return a uniformly distributed integer from 0 to limit - 1."""
         self._drawn += 1
-        return _digest(b"%d" % self._drawn, self._seed) % limit
+        data = _digest(b"%d" % self._drawn, self._seed)
+        # The remainder of its 64 bits, by halves that fit native integers.
+        high: int = int(read_u32_be(data, 0)) % limit
+        return ((high << 32) + int(read_u32_be(data, 4))) % limit

@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import chain
-from struct import pack
 from typing import Any, Final
+
+from librt.strings import BytesWriter, write_f64_le
 
 from rafter_core.features import COLLECTIONS_LEVEL
 from rafter_core.long_bytes import views_of
@@ -265,10 +266,12 @@ def build_sorted_set(
 
 
 def _dump_sorted_set(part: SortedSetData) -> tuple[int, list[bytes]]:
-    chunks = [write_length(len(part.scores))]
+    entries = BytesWriter()
     for member, score in part.scores.items():
-        chunks += (write_length(len(member)), member, pack("<d", score))
-    return ValueType.SORTED_SET_2, chunks
+        entries.write(write_length(len(member)))
+        entries.write(member)
+        write_f64_le(entries, score)
+    return ValueType.SORTED_SET_2, [write_length(len(part.scores)), entries.getvalue()]
 
 
 def _rebuild_sorted_set(key: bytes, parts: Iterator[SortedSetData]) -> Iterator[Command]:
