@@ -64,8 +64,9 @@ LEVEL_0_COMMANDS: Final = frozenset((
 ))  # fmt: skip
 
 # How commands on many members of one key are divided.
-COUNTED: Final = Division()
+COUNTED: Final = Division(is_incremental=True)
 LISTED: Final = Division(joining=Joining.ARRAY)
+LOOKED_UP: Final = Division(joining=Joining.ARRAY, is_incremental=True)
 
 PER_KEY: Final = "O(N) where N is the number of keys given."
 PER_BYTE: Final = "O(N) where N is the length of the value."

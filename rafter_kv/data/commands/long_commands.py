@@ -6,29 +6,34 @@ See `rafter_kv.costs`. Commands that take constant time are plain functions.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list
 from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, keeping_result
 from rafter_kv.data.command_spec import Operation
 from rafter_kv.data.commands.limit_errors import with_limit
-from rafter_kv.data.commands.long_replies import reply_in_parts
+from rafter_kv.data.commands.long_replies import reply_in_parts, reply_of_strings
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.values.collection import Collection
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Lookup, Table
+from rafter_kv.data.values.table_collection import TableCollection
 from rafter_kv.results import (
     OK,
     OUT_OF_RANGE,
+    PAGE_VALUES,
     PAIRS,
     Arguments,
     CommandError,
     LongCommand,
     LongResult,
+    PagedArray,
     Result,
+    paginate,
     word_at,
 )
 
@@ -84,23 +89,48 @@ def _charging(cost: int, result: Result) -> Incremental[Result]:
     return result
 
 
-def change_members(
-    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+def put_members(
+    keyspace: KeySpace, arguments: Arguments, value: TableCollection, put: Change, event: bytes
 ) -> Result:
-    """Execute a command that lists members after its key. A single page needs no generator."""
+    """Execute HSET or SADD. A single page needs no generator."""
     if len(arguments) > 2 + CHANGES_PER_PAGE:
-        return run_inline(_change_pages(keyspace, arguments, value, change, event))
-    return _changed(keyspace, arguments, value, change(value, arguments, 2, len(arguments)), event)
+        return run_inline(_put_pages(keyspace, arguments, value, put, event))
+    return _changed(keyspace, arguments, value, put(value, arguments, 2, len(arguments)), event)
 
 
-def _change_pages(
-    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+def _put_pages(
+    keyspace: KeySpace, arguments: Arguments, value: TableCollection, put: Change, event: bytes
 ) -> Incremental[Result]:
-    count = 0
-    for begin in range(2, len(arguments), CHANGES_PER_PAGE):
-        count += change(value, arguments, begin, min(begin + CHANGES_PER_PAGE, len(arguments)))
+    count, step = 0, 2 if event == b"hset" else 1
+    value.gather((len(arguments) - 2) // step)
+    size = step * CHANGES_PER_PAGE
+    for begin in range(2, len(arguments), size):
+        count += put(value, arguments, begin, min(begin + size, len(arguments)))
         yield CHANGES_PER_PAGE * value.table.change_cost
+        if value.table.is_overfull:
+            yield from value.settle()
+    yield from value.settle()
     return _changed(keyspace, arguments, value, count, event)
+
+
+def remove_members(
+    keyspace: KeySpace, arguments: Arguments, value: TableCollection, event: bytes
+) -> Result:
+    """Execute HDEL, SREM or ZREM. A single page needs no generator."""
+    if len(arguments) > 2 + CHANGES_PER_PAGE:
+        return run_inline(_remove_many(keyspace, arguments, value, event))
+    removed = 0
+    for at in range(2, len(arguments)):
+        removed += value.remove(word_at(arguments, at))
+    return _changed(keyspace, arguments, value, removed, event)
+
+
+def _remove_many(
+    keyspace: KeySpace, arguments: Arguments, value: TableCollection, event: bytes
+) -> Incremental[Result]:
+    before = len(value)
+    yield from value.remove_all(islice(arguments, 2, None))
+    return _changed(keyspace, arguments, value, before - len(value), event)
 
 
 def _changed(
@@ -112,12 +142,27 @@ def _changed(
     return OK if is_hset and word_at(arguments, 0) == b"HMSET" else count
 
 
-def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:
-    """Remove members: the `Change` of HDEL, SREM and ZREM."""
-    removed = 0
-    for at in range(begin, end):
-        removed += value.remove(word_at(arguments, at))
-    return removed
+def read_members(value: TableCollection | None, arguments: Arguments, now_ms: int) -> Result:
+    """Execute HMGET, SMISMEMBER or ZMSCORE."""
+    words, count = as_list(arguments), len(arguments) - 2
+    if value is None:
+        return [0 if words[0] == b"SMISMEMBER" else None] * count
+    lookup = Lookup(value.table, count)
+    if count > INLINE_BUDGET:
+        return run_inline(_read_pages(value, lookup, words, now_ms))
+    replies = value.replies_for(lookup, words[2:], now_ms)
+    return reply_of_strings(replies) if isinstance(value, HashValue) else replies
+
+
+def _read_pages(
+    value: TableCollection, lookup: Lookup, words: list[bytes], now_ms: int
+) -> Incremental[Result]:
+    array = PagedArray()
+    for at in range(2, len(words), PAGE_VALUES):
+        for page in paginate(value.replies_for(lookup, words[at : at + PAGE_VALUES], now_ms)):
+            array.add_page(page)
+        yield PAGE_VALUES
+    return array
 
 
 def count_pages(pages: Iterator[list[Any]], limit: int) -> Incremental[Result]:

@@ -5,7 +5,7 @@ from itertools import chain
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
-from rafter_kv.costs import CHANGE_COST, PICK_COST, pages_of
+from rafter_kv.costs import PICK_COST, pages_of
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.arguments import (
     INTEGER_MAX,
@@ -18,7 +18,7 @@ from rafter_kv.data.commands.declare import (
     EACH,
     GROW,
     GROW_FAST,
-    LISTED,
+    LOOKED_UP,
     NONE,
     READ,
     READ_FAST,
@@ -31,10 +31,11 @@ from rafter_kv.data.commands.declare import (
 )
 from rafter_kv.data.commands.long_commands import (
     REPEATED_MAX,
-    change_members,
     count_pages,
     incremental,
+    put_members,
     random_members,
+    read_members,
     remove_members,
     reply_of_pages,
     run_inline,
@@ -48,7 +49,7 @@ from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.packed_array import OF_TABLE
 from rafter_kv.data.values.packed_collection import are_few, pack_items
 from rafter_kv.data.values.set_value import SetValue
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Lookup, Table
 from rafter_kv.results import (
     NOT_POSITIVE,
     OUT_OF_RANGE,
@@ -97,7 +98,7 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             keyspace.put(arguments[1], pack_items(items, OF_TABLE), b"sadd")
             return len(items) - 1
         members = SetValue()
-    return change_members(keyspace, arguments, members, _add, b"sadd")
+    return put_members(keyspace, arguments, members, _add, b"sadd")
 
 
 def _add(members: SetValue, arguments: Arguments, begin: int, end: int) -> int:
@@ -115,7 +116,7 @@ def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     members = _take(keyspace, arguments[1], now_ms)
     if members is None:
         return 0
-    return change_members(keyspace, arguments, members, remove_members, b"srem")
+    return remove_members(keyspace, arguments, members, b"srem")
 
 
 @command(b"SISMEMBER", 3, READ_FAST, "1.0.0", "Checks whether a set contains a member.",
@@ -127,13 +128,10 @@ def sismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SMISMEMBER", -3, READ_FAST, "6.2.0", "Checks which of the given members a set contains.",
-         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
+         _PER_MEMBER, division=LOOKED_UP, traits=Trait.PLAIN_READ)  # fmt: skip
 def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMISMEMBER key member [member ...]."""
-    members = _read(keyspace, arguments[1], now_ms)
-    if members is None:
-        return [0] * (len(arguments) - 2)
-    return [int(members.has(member)) for member in arguments[2:]]
+    return read_members(_read(keyspace, arguments[1], now_ms), arguments, now_ms)
 
 
 @command(b"SCARD", 2, READ_FAST, "1.0.0", "Returns the number of members of a set.",
@@ -185,10 +183,7 @@ def _pop(
         keyspace.notify(b"spop", key)
         keyspace.remove(key)
         return popped.result()
-    for page in pages_of(chain.from_iterable(popped.pages()), CHANGE_COST):
-        for member in page:
-            members.remove(member)
-        yield len(page) * members.table.change_cost
+    yield from members.remove_all(chain.from_iterable(popped.pages()))
     keyspace.changed(key, members, b"spop")
     return popped.result()
 
@@ -266,11 +261,11 @@ def _combined(name: bytes, sets: list[SetValue]) -> Iterator[list[bytes]]:
     is_shared = name.startswith(b"SINTER")
     if is_shared:
         sets = sorted(sets, key=len)
+    others = [Lookup(other.table, len(sets[0])) for other in sets[1:]]
     for page in pages_of(sets[0].table.members(), len(sets)):
         kept = page
-        for other in sets[1:]:
-            other.table.expect(len(kept))
-            kept = [member for member in kept if other.has(member) == is_shared]
+        for other in others:
+            kept = [member for member in kept if (other.get(member) is not None) == is_shared]
         yield kept
 
 
@@ -283,7 +278,11 @@ def _combined(name: bytes, sets: list[SetValue]) -> Iterator[list[bytes]]:
 def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTER, SUNION and SDIFF key [key ...]."""
     sets = _read_all(keyspace, arguments[1:], now_ms)
-    cost = sum(map(len, sets)) + len(sets[0]) * (len(sets) - 1)
+    sizes = [len(each) for each in sets]
+    if arguments[0] == b"SUNION":
+        cost = 2 * sum(sizes)
+    else:
+        cost = len(sets) * (min(sizes) if arguments[0] == b"SINTER" else sizes[0])
     return reply_of_pages(SET, _combined(arguments[0], sets), cost, sets)
 
 
@@ -316,12 +315,14 @@ def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """SINTERSTORE, SUNIONSTORE and SDIFFSTORE destination key [key ...]."""
     result, sets = SetValue(), _read_all(keyspace, arguments[2:], now_ms)
-    if arguments[0] == b"SUNIONSTORE":
-        result.table.reserve(max(map(len, sets)))
+    result.table.reserve(max(map(len, sets)) if arguments[0] == b"SUNIONSTORE" else 0)
     for page in _combined(arguments[0], sets):
         for member in page:
             result.add(member)
         yield STEPS_PER_SLICE + len(page)
+        if result.table.is_overfull:
+            yield from result.settle()
+    yield from result.settle()
     if len(result):
         keyspace.put(arguments[1], result, arguments[0].lower())
     else:

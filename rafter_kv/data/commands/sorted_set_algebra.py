@@ -26,7 +26,7 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Lookup, Table
 from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, Arguments, CommandError, Result
 
 _MOVABLE_READ: Final = (*READ, MOVABLE)
@@ -60,9 +60,9 @@ class _Source:
             return self.table.items()
         return zip(self.table.members(), repeat(1.0))
 
-    def score(self, member: bytes) -> float | None:
-        """Return the score of a member, None if it is not there."""
-        found = self.table.get(member)
+    def score(self, lookup: Lookup, member: bytes) -> float | None:
+        """Return the score of a member by a lookup in `table`, None if it is not there."""
+        found = lookup.get(member)
         if found is None:
             return None
         score: float = found if self._has_scores else 1.0
@@ -155,20 +155,21 @@ def _union(request: _Request) -> Incremental[Table]:
                 elif (total := scores.exchange(member, weighted)) is not None:
                     scores.put(member, aggregate(total, weighted))
             yield 2 * len(items)
+            if scores.is_overfull:
+                yield from scores.settle()
     return scores
 
 
 def _intersection(request: _Request) -> Iterator[list[Entry]]:
     sources, aggregate = _smallest_first(request.sources), request.aggregate
     first, others = sources[0], sources[1:]
-    for other in others:
-        other.table.expect(len(first.table))
+    lookups = [Lookup(other.table, len(first.table)) for other in others]
     for items in pages_of(first.items(), len(sources)):
         page: list[Entry] = []
         for member, score in items:
             total = first.weighted(score)
-            for other in others:
-                found = other.score(member)
+            for at, other in enumerate(others):
+                found = other.score(lookups[at], member)
                 if found is None:
                     break
                 total = aggregate(total, found * other.weight)
@@ -178,11 +179,11 @@ def _intersection(request: _Request) -> Iterator[list[Entry]]:
 
 
 def _difference(sources: list[_Source]) -> Iterator[list[Entry]]:
+    others = [Lookup(other.table, len(sources[0].table)) for other in sources[1:]]
     for items in pages_of(sources[0].items(), len(sources)):
         page: list[Entry] = [(score, member) for member, score in items]
-        for other in sources[1:]:
-            other.table.expect(len(page))
-            page = [entry for entry in page if other.table.get(entry[1]) is None]
+        for other in others:
+            page = [entry for entry in page if other.get(entry[1]) is None]
         yield page
 
 

@@ -1,14 +1,15 @@
 """Key access and reply helpers for the sorted set commands."""
 
 from collections.abc import Iterable, Iterator
-from itertools import chain
-from operator import itemgetter
+from itertools import chain, repeat
+from typing import Any
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
+from rafter_kv.data.values.order_chunks import AnyEntry
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
 from rafter_kv.data.values.table import Table
 from rafter_kv.results import (
@@ -50,13 +51,18 @@ def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
 
 
 def gather(pages: Iterable[list[Entry]], count_min: int = 0) -> Incremental[Table]:
-    """Return the scores by member, given pages of at least `count_min` distinct members."""
+    """Return the scores by member, given pages of at least `count_min` distinct members.
+
+    The table has yet to `settle`, which `store` does.
+    """
     scores = Table()
     scores.reserve(count_min)
     for entries in pages:
         for score, member in entries:
             scores.add(member, score)
         yield STEPS_PER_SLICE
+        if scores.is_overfull:
+            yield from scores.settle()
     return scores
 
 
@@ -96,6 +102,7 @@ def _store_scores(
     result = SortedSet()
     yield from result.adopt(scores, ordered)
     if len(result):
+        yield from scores.settle()
         result.settle_zeros()
         keyspace.put(key, result, event)
     else:
@@ -110,16 +117,19 @@ def range_reply(
 ) -> Result:
     """Return the members from position `start` to before `stop`."""
     if is_long(members, (stop - start) * (2 if has_scores else 1)):
-        lazy = members.between(start, stop, is_reverse)
+        pages = members.pages_between(start, stop, is_reverse)
+        words = chain.from_iterable(map(words_of, pages, repeat(has_scores)))
+        return long_reply(members, PAIRS if has_scores else "", stop - start, words)
+    entries = members.order().between(start, stop)
+    return words_of(entries[::-1] if is_reverse else entries, has_scores, True)
+
+
+def words_of(entries: list[AnyEntry], has_scores: bool, is_whole: bool = False) -> list[Result]:
+    """Return the members of entries, each with its score if asked for; as a reply if `is_whole`."""
+    words: list[Result] = [PAIRS] if has_scores and is_whole else []
+    for each in entries:
+        entry: tuple[Any, ...] = each
+        words.append(entry[1])
         if has_scores:
-            return long_reply(
-                members, PAIRS, stop - start, chain.from_iterable(map(itemgetter(1, 0), lazy))
-            )
-        return long_reply(members, "", stop - start, map(itemgetter(1), lazy))
-    entries: list[Entry] = members.order().between(start, stop)
-    reply: list[Result] = [PAIRS] if has_scores else []
-    for score, member in entries[::-1] if is_reverse else entries:
-        reply.append(member)
-        if has_scores:
-            reply.append(score)
-    return reply
+            words.append(entry[0])
+    return words

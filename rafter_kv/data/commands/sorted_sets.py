@@ -1,10 +1,11 @@
 """Sorted set commands on individual members, and pops."""
 
+from collections.abc import Callable
 from math import isnan
 from typing import Final
 
-from rafter_core.slices import Incremental, as_list
-from rafter_kv.costs import CHANGES_PER_PAGE, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list
+from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.arguments import (
@@ -17,7 +18,7 @@ from rafter_kv.data.commands.arguments import (
 from rafter_kv.data.commands.declare import (
     COUNTED,
     GROW_FAST,
-    LISTED,
+    LOOKED_UP,
     MOVABLE,
     NONE,
     READ,
@@ -30,14 +31,19 @@ from rafter_kv.data.commands.declare import (
 )
 from rafter_kv.data.commands.long_commands import (
     REPEATED_MAX,
-    change_members,
     random_members,
+    read_members,
     remove_members,
     run_inline,
     too_many_repeats,
 )
 from rafter_kv.data.commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data.commands.sorted_set_keys import range_reply, read_sorted_set, take_sorted_set
+from rafter_kv.data.commands.sorted_set_keys import (
+    range_reply,
+    read_sorted_set,
+    take_sorted_set,
+    words_of,
+)
 from rafter_kv.data.growth_rules import Repeats
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.packed_array import OF_SCORES
@@ -94,7 +100,7 @@ def _parse_score(text: bytes) -> float:
 
 @command(b"ZADD", -4, GROW_FAST, "1.2.0", "Adds members to a sorted set, or updates their scores.",
          _LOG_EACH,
-         division=Division(step=2, find_first=_first_divisible,
+         division=Division(step=2, find_first=_first_divisible, is_incremental=True,
                            check=lambda words: _parse_score(words[0])),
          access=Access.WRITE, traits=Trait.DEFERRABLE | Trait.FILLS_QUEUE)  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -133,26 +139,50 @@ def add_members(
     keyspace: KeySpace, key: bytes, options: set[bytes], pairs: Arguments, now_ms: int
 ) -> Result:
     """Execute ZADD, given its upper-case options and its scores and members."""
-    is_increment = b"INCR" in options
     conditions = options.intersection(_CONDITIONS) if options else options
-    _check_options(conditions, is_increment, len(pairs))
-    scores = [_parse_score(word_at(pairs, at)) for at in range(0, len(pairs), 2)]
+    _check_options(conditions, b"INCR" in options, len(pairs))
+    return run_inline(add_parsed(keyspace, key, options, as_list(pairs), 2, _parse_scores, now_ms))
+
+
+def _parse_scores(words: list[bytes]) -> list[float]:
+    return [_parse_score(words[at]) for at in range(0, len(words), 2)]
+
+
+def add_parsed(
+    keyspace: KeySpace,
+    key: bytes,
+    options: set[bytes],
+    words: list[bytes],
+    step: int,
+    parse: Callable[[list[bytes]], list[float]],
+    now_ms: int,
+) -> Incremental[Result]:
+    """Execute ZADD or GEOADD with valid options. Each member is the last of `step` words.
+
+    `parse` returns the scores of some members, given their words, or raises CommandError.
+    """
+    scores: list[float] = []
+    for at in range(0, len(words), step * STEPS_PER_SLICE):
+        scores += parse(words[at : at + step * STEPS_PER_SLICE])
+        yield STEPS_PER_SLICE // 2
+    names, is_increment = words[step - 1 :: step], b"INCR" in options
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None:
-        if b"XX" in conditions:
+        if b"XX" in options:
             return None if is_increment else 0
-        if keyspace.packs_at_once and are_few(pairs, 1, 2) and len({*pairs[1::2]}) == len(scores):
-            return _store_packed(keyspace, key, pairs, scores)
+        if keyspace.packs_at_once and are_few(names, 0) and len({*names}) == len(names):
+            return _store_packed(keyspace, key, scores, names)
         members = SortedSet()
     if is_increment:
-        return _increment(keyspace, key, members, pairs[1], scores[0], conditions)
-    return run_inline(_add(keyspace, key, members, options, scores, as_list(pairs[1::2])))
+        conditions = options.intersection(_CONDITIONS)
+        return _increment(keyspace, key, members, names[0], scores[0], conditions)
+    return (yield from _add(keyspace, key, members, options, scores, names))
 
 
-def _store_packed(keyspace: KeySpace, key: bytes, pairs: Arguments, scores: list[float]) -> int:
+def _store_packed(keyspace: KeySpace, key: bytes, scores: list[float], names: list[bytes]) -> int:
     items: list[object] = [1]
     for at, score in enumerate(scores):
-        items.append(pairs[2 * at + 1])
+        items.append(names[at])
         items.append(0.0 if score == 0.0 else score)  # a compact set has no -0
     keyspace.put(key, pack_items(items, OF_SCORES), b"zadd")
     return len(scores)
@@ -168,6 +198,7 @@ def _add(
 ) -> Incremental[Result]:
     conditions = options.intersection(_CONDITIONS)
     added = updated = 0
+    members.gather(len(names))
     for at, member in enumerate(names):
         score = scores[at]
         if not conditions or _is_wanted(members.score(member), score, conditions):
@@ -178,6 +209,10 @@ def _add(
                 updated += 1
         if (at + 1) % CHANGES_PER_PAGE == 0:
             yield CHANGES_PER_PAGE * members.table.change_cost
+            if members.table.is_overfull:
+                yield from members.settle()
+    if members.table.is_gathering:
+        yield from members.settle()
     if added or updated:
         keyspace.changed(key, members, b"zadd")
     return added + updated if b"CH" in options else added
@@ -238,7 +273,7 @@ def zrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     members = take_sorted_set(keyspace, arguments[1], now_ms)
     if members is None:
         return 0
-    return change_members(keyspace, arguments, members, remove_members, b"zrem")
+    return remove_members(keyspace, arguments, members, b"zrem")
 
 
 @command(b"ZCARD", 2, READ_FAST, "1.2.0", "Returns the number of members of a sorted set.",
@@ -258,14 +293,11 @@ def zscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZMSCORE", -3, READ_FAST, "6.2.0", "Returns the scores of members.",
-         "O(N) where N is the number of members given.", division=LISTED,
+         "O(N) where N is the number of members given.", division=LOOKED_UP,
          traits=Trait.PLAIN_READ)  # fmt: skip
 def zmscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMSCORE key member [member ...]."""
-    members = read_sorted_set(keyspace, arguments[1], now_ms)
-    if members is None:
-        return [None] * (len(arguments) - 2)
-    return [members.score(member) for member in arguments[2:]]
+    return read_members(read_sorted_set(keyspace, arguments[1], now_ms), arguments, now_ms)
 
 
 @command(b"ZRANK", -3, READ_FAST, "2.0.0",
@@ -327,11 +359,11 @@ def _pop_some(
 ) -> Incremental[Result]:
     """Remove up to `count` members; return them with their scores, as PAIRS or as lists of two."""
     popped, kept = PagedArray(mark), max(len(members) - count, 0)
-    if members.discards_faster(len(members) - kept):
+    if members.filters_faster(len(members) - kept):
         start, stop = (kept, len(members)) if is_max else (0, len(members) - kept)
-        for entries in pages_of(members.between(start, stop, is_max)):
+        for entries in members.pages_between(start, stop, is_max):
             _add_entries(popped, entries)
-            yield len(entries)
+            yield len(entries) // 2
         yield from members.discard_between(start, stop)
     while len(members) > kept:
         size = min(len(members) - kept, CHANGES_PER_PAGE)
@@ -344,12 +376,10 @@ def _pop_some(
 
 
 def _add_entries(popped: PagedArray, entries: list[Entry]) -> None:
-    for score, member in entries:
-        if popped.mark:
-            popped.append(member)
-            popped.append(score)
-        else:
-            popped.append([member, score])
+    if popped.mark:
+        popped.extend(words_of(entries, True))
+    else:
+        popped.extend([[member, score] for score, member in entries])
 
 
 @command(b"ZMPOP", -4, (*WRITE, MOVABLE), "7.0.0",

@@ -55,13 +55,16 @@ from __future__ import annotations
 
 from collections.abc import Sized
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from librt.strings import BytesWriter, read_i64_be
 from xxhash import xxh3_64_digest
 
 from rafter_kv.data.values import packed_array
 from rafter_kv.data.values.packed_array import PACKED_BYTES_MAX, decode, item_for, spliced
+
+Stored: TypeAlias = Any
+"""The value of a member, or None for a missing one. Only the owner of a table knows its type."""
 
 PLACE_BITS: Final = 32
 IN_PLACE_BYTES_MAX: Final = PACKED_BYTES_MAX + (8 << 10)
@@ -142,19 +145,19 @@ class Bucket:
     def __len__(self) -> int:
         return self.count
 
-    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401 - what was put
+    def get(self, member: bytes, digest: int) -> Stored:
         """Return the value of a member, or None."""
         raise NotImplementedError
 
-    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401
+    def exchange(self, member: bytes, digest: int, value: Stored) -> Stored:
         """Set the value of a member; return the previous one, or None."""
         raise NotImplementedError
 
-    def append(self, member: bytes, digest: int, value: Any) -> None:  # noqa: ANN401
+    def append(self, member: bytes, digest: int, value: Stored) -> None:
         """Add a member that is not in the bucket."""
         self.exchange(member, digest, value)
 
-    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401 - what was put
+    def pop(self, member: bytes, digest: int) -> Stored:
         """Remove a member; return its value, or None."""
         raise NotImplementedError
 
@@ -229,17 +232,17 @@ class DictBucket(Bucket):
         super().__init__(len(entries))
         self.entries = entries
 
-    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         return self.entries.get(member)
 
-    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Stored) -> Stored:  # noqa: ARG002
         old = self.entries.get(member)
         self.entries[member] = value
         if old is None:
             self._resized(1)
         return old
 
-    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         old = self.entries.pop(member, None)
         if old is not None:
             self._resized(-1)
@@ -294,7 +297,7 @@ class PackedBucket(Bucket):
         self.uses += count
         self.is_outgrown = self.uses > USES_MAX
 
-    def has_room(self, member: bytes, value: Any) -> bool:  # noqa: ANN401
+    def has_room(self, member: bytes, value: Stored) -> bool:
         """Return whether the array is short enough for `exchange` to add this member."""
         return len(self.data) + len(member) + _length_of(value) < IN_PLACE_BYTES_MAX
 
@@ -302,7 +305,7 @@ class PackedBucket(Bucket):
         self.use(1)
         return packed_array.find(self.data, self.begin, name, self.has_values)
 
-    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         if len(member) > IN_PLACE_BYTES_MAX:  # not `len(data)`: numbers are stored in binary
             return None
         name = item_for(self.data, member)
@@ -311,7 +314,7 @@ class PackedBucket(Bucket):
             return None
         return packed_array.value_at(self.data, at + len(name)) if self.has_values else True
 
-    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Stored) -> Stored:  # noqa: ARG002
         data = self.data
         name, item = item_for(data, member), item_for(data, value) if self.has_values else b""
         at = self._find(name)
@@ -327,7 +330,7 @@ class PackedBucket(Bucket):
         self.data = spliced(data, at, end, item, 0, _length_of(value) - _length_of(old))
         return old
 
-    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         if len(member) > IN_PLACE_BYTES_MAX:  # not `len(data)`: numbers are stored in binary
             return None
         data, name = self.data, item_for(self.data, member)

@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 from array import array
 from collections.abc import Iterator, Sized
-from typing import Any, Final
+from typing import Any, Final, final
 
 import msgspec
-from librt.strings import BytesWriter, read_i32_le, write_f64_le, write_i32_le
+from librt.strings import BytesWriter, read_f64_le, read_i32_le, write_f64_le, write_i32_le
 from mypy_extensions import i32, i64
 
 from rafter_kv.data.values.collection import PART_BYTES
@@ -54,9 +54,48 @@ def array_of_doubles(numbers: list[float]) -> array[float]:
     writer = BytesWriter()
     for number in numbers:
         write_f64_le(writer, number)
+    return _doubles_of(writer)
+
+
+def unmarked_doubles(numbers: array[float], marks: bytes) -> array[float]:
+    """Return each number whose byte in `marks` is 0."""
+    data, writer = dump_array(numbers), BytesWriter()
+    for index in range(i64(len(marks))):
+        if not marks[index]:
+            write_f64_le(writer, read_f64_le(data, 8 * index))
+    return _doubles_of(writer)
+
+
+def _doubles_of(writer: BytesWriter) -> array[float]:
     return load_array("d", writer.getvalue())[:]  # the slice has no spare capacity
 
 
+def marks_of(strings: list[bytes], chosen: set[bytes]) -> bytes:
+    """Return a byte for each string: 1 if it is one of the chosen, otherwise 0."""
+    marks = BytesWriter()
+    for string in strings:
+        marks.append(int(string in chosen))
+    return marks.getvalue()
+
+
+@final
+class StringsView:
+    """A copy of `Strings` to read many of them from: compiled code slices bytes much faster."""
+
+    __slots__ = ("_data", "_long", "_offsets")
+
+    def __init__(self, data: bytes, offsets: bytes, long: list[bytes]) -> None:
+        self._data = data
+        self._offsets = offsets
+        self._long = long
+
+    def get(self, index: i64) -> bytes:
+        """Return one string."""
+        data, at = self._data, i64(read_i32_le(self._offsets, 4 * index))
+        return self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]]
+
+
+@final
 class Strings:
     """A list of bytes.
 
@@ -103,12 +142,15 @@ class Strings:
         stop = min(stop, len(self))
         if 512 * (stop - start) < len(self._data):
             return [self.get(index) for index in range(start, stop)]
-        data, offsets = b"" + self._data, b"" + self._offsets[4 * start : 4 * stop]
-        strings = [b""] * (len(offsets) >> 2)
+        view = self.view()
+        strings = [b""] * max(0, stop - start)
         for index in range(i64(len(strings))):
-            at = i64(read_i32_le(offsets, 4 * index))
-            strings[index] = self._long[~at] if at < 0 else data[at + 1 : at + 1 + data[at]]
+            strings[index] = view.get(start + index)
         return strings
+
+    def view(self) -> StringsView:
+        """Return the strings for reading until the next change."""
+        return StringsView(b"" + self._data, b"" + self._offsets, self._long)
 
     def position(self, string: bytes, low: int, high: int) -> int:
         """Return where a string belongs in a sorted range, as `bisect_left` does."""
@@ -157,11 +199,28 @@ class Strings:
         del self._offsets[4 * start : 4 * stop]
         self._collect_garbage()
 
-    def _release(self, index: int) -> None:
+    def remove_marked(self, marks: bytes) -> int:
+        """Remove each string whose byte in `marks` is not 0; return their total length."""
+        offsets, kept, removed_bytes = b"" + self._offsets, BytesWriter(), 0
+        for index in range(i64(len(marks))):
+            if marks[index]:
+                removed_bytes += self._release(index)
+            else:
+                write_i32_le(kept, read_i32_le(offsets, 4 * index))
+        self._offsets = bytearray(kept.getvalue())
+        self._collect_garbage()
+        return removed_bytes
+
+    def _release(self, index: int) -> int:
+        """Count a string as garbage, and return its length."""
         at: int = self._offset(index)
         if at < 0:
-            self._long[~at] = b""
-        self._garbage_bytes += _LONG_GARBAGE_BYTES if at < 0 else 1 + self._data[at]
+            length, self._long[~at] = len(self._long[~at]), b""
+            self._garbage_bytes += _LONG_GARBAGE_BYTES
+        else:
+            length = self._data[at]
+            self._garbage_bytes += 1 + length
+        return length
 
     def _collect_garbage(self) -> None:
         size_bytes = len(self._data) + _LONG_GARBAGE_BYTES * len(self._long)

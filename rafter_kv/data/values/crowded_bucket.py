@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Any, Final
 
-from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, place_of
+from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, Stored, place_of
 from rafter_kv.data.values.entry_order import EntryOrder
 
 MEMBER_BYTES: Final = 250
@@ -34,11 +34,11 @@ class CrowdedBucket(Bucket):
         self._by_number.compact()
         self._by_place.compact()
 
-    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def get(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         entry = self._shards[hash(member) % _SHARDS].get(member)
         return None if entry is None else entry[1]
 
-    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401, ARG002
+    def exchange(self, member: bytes, digest: int, value: Stored) -> Stored:  # noqa: ARG002
         shard = self._own(member)
         entry = shard.get(member)
         if entry is not None:
@@ -51,7 +51,7 @@ class CrowdedBucket(Bucket):
         self.count += 1
         return None
 
-    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401, ARG002
+    def pop(self, member: bytes, digest: int) -> Stored:  # noqa: ARG002
         entry = self._own(member).pop(member, None)
         if entry is None:
             return None

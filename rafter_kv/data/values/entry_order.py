@@ -9,9 +9,16 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.data.values.columns import REPEATED_BYTES_MAX, dump_array, load_array, load_strings
+from rafter_core.slices import Incremental
+from rafter_kv.data.values.columns import (
+    REPEATED_BYTES_MAX,
+    dump_array,
+    load_array,
+    load_strings,
+    marks_of,
+)
 from rafter_kv.data.values.long_sort import sort_at_once
-from rafter_kv.data.values.order_chunks import ColumnChunk, OrderChunk, TupleChunk
+from rafter_kv.data.values.order_chunks import AnyEntry, ColumnChunk, OrderChunk, TupleChunk
 from rafter_kv.data.values.relocation import Move, Relocation
 
 ORDER_PART: Final = "order"
@@ -35,11 +42,11 @@ class Order:
     def __iter__(self) -> Iterator[Any]:
         raise NotImplementedError
 
-    def position(self, entry: Any) -> int:  # noqa: ANN401
+    def position(self, entry: AnyEntry) -> int:
         """Return how many entries are below one, which need not be present."""
         raise NotImplementedError
 
-    def at(self, position: int) -> Any:  # noqa: ANN401
+    def at(self, position: int) -> AnyEntry:
         """Return the entry at a position; a negative one counts from the end."""
         raise NotImplementedError
 
@@ -76,7 +83,7 @@ class EntryOrder(Order):
         for chunk in self._chunks:
             yield from chunk.between(0, chunk.count)
 
-    def add(self, entry: Any) -> None:  # noqa: ANN401
+    def add(self, entry: AnyEntry) -> None:
         """Insert an entry that is not present."""
         number: int = _left(self._lasts, entry)
         if number == len(self._chunks):
@@ -100,7 +107,7 @@ class EntryOrder(Order):
             chunk.insert(chunk.count, entry)
         self._resized(last, len(page), True)
 
-    def remove(self, entry: Any) -> None:  # noqa: ANN401
+    def remove(self, entry: AnyEntry) -> None:
         """Remove an entry that is present."""
         number: int = _left(self._lasts, entry)
         chunk = self._own(number)
@@ -108,7 +115,7 @@ class EntryOrder(Order):
         chunk.delete(index, index + 1)
         self._resized(number, -1, index == chunk.count)
 
-    def position(self, entry: Any) -> int:  # noqa: ANN401
+    def position(self, entry: AnyEntry) -> int:
         number: int = _left(self._lasts, entry)
         if number == len(self._chunks):
             return self._count
@@ -118,7 +125,7 @@ class EntryOrder(Order):
             number &= number - 1
         return position
 
-    def at(self, position: int) -> Any:  # noqa: ANN401
+    def at(self, position: int) -> AnyEntry:
         number, offset = self._locate(position % self._count)
         return self._chunks[number].at(offset)
 
@@ -158,6 +165,19 @@ class EntryOrder(Order):
             else:
                 self._own(number).delete(offset, offset + size)
                 self._resized(number, -size, offset == self._chunks[number].count)
+
+    def filter(self, chosen: set[bytes]) -> Incremental[None]:
+        """Remove the entries of some members, in one pass over all."""
+        left = len(self._chunks)  # counted from the end, since chunks merge with earlier ones
+        while left:
+            number = len(self._chunks) - left
+            marks = marks_of(self._chunks[number].keys(), chosen)
+            if 1 in marks:
+                chunk = self._own(number)
+                chunk.remove_marked(marks)
+                self._resized(number, chunk.count - len(marks), True)
+            left -= 1
+            yield len(marks) // 4
 
     @property
     def is_compact(self) -> bool:

@@ -16,7 +16,7 @@ from rafter_kv.data.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
 from rafter_kv.data.values.packed_array import decode, encode, end_of, first_offset, string_at
 from rafter_kv.data.values.relocation import Relocation, relocated
 from rafter_kv.data.values.sorted_set import SORTED_AT_ONCE_MAX, SortedSet
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Lookup, Table
 
 DEADLINE_MAX: Final = (1 << 46) - 1
 """The latest deadline of a field, as in Redis."""
@@ -137,6 +137,11 @@ class ExpiringHash(HashValue):
         is_due = 0 < self.first_deadline_ms() <= now_ms and 0 < self.deadline_ms(field) <= now_ms
         return None if is_due else self.get(field)
 
+    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int) -> list[Any]:
+        if 0 < self.first_deadline_ms() <= now_ms:
+            return [self.get_at(field, now_ms) for field in members]
+        return super().replies_for(lookup, members, now_ms)
+
     def set_deadline(self, field: bytes, deadline_ms: int) -> None:
         """Set the deadline of an existing field."""
         if self._defer(field, deadline_ms):
@@ -178,6 +183,10 @@ class ExpiringHash(HashValue):
     def remove(self, field: bytes) -> bool:
         self.persist(field)
         return super().remove(field)
+
+    def filters_faster(self, count: int) -> bool:  # noqa: ARG002 - see `TableCollection`
+        """Never: only `remove` also removes the deadline."""
+        return False
 
     def remove_expired(self, now_ms: int, count_max: int) -> int:
         """Remove up to `count_max` expired fields, earliest first, and return how many."""

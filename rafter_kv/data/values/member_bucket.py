@@ -6,8 +6,10 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final, final
 
 from librt.strings import StringWriter
+from librt.vecs import vec
+from mypy_extensions import i32, i64
 
-from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, digest_of, sector_of, tag_of
+from rafter_kv.data.values.bucket import NO_DIGEST, Bucket, Stored, digest_of, sector_of, tag_of
 from rafter_kv.data.values.columns import (
     REPEATED_BYTES_MAX,
     SHORT_BYTES_MAX,
@@ -16,6 +18,7 @@ from rafter_kv.data.values.columns import (
     dump_array,
     load_array,
     load_strings,
+    unmarked_doubles,
 )
 from rafter_kv.data.values.relocation import Move, Relocation, relocated
 
@@ -24,6 +27,7 @@ _ENCODING: Final = "utf-16-le"
 _MEMBERS_MAX: Final = 4096
 _EQUAL_TAGS_MAX: Final = 12
 """A bucket exceeds these only if the hashes of its members were made to collide."""
+_CHAINS: Final = 2048
 
 
 def _known(digest: int, member: bytes) -> int:
@@ -38,7 +42,7 @@ def _column_of(values: list[Any]) -> Any:  # noqa: ANN401 - see `MemberBucket`
     return array_of_doubles(values) if isinstance(values[0], float) else values
 
 
-def _short_bytes_max(value: Any) -> int:  # noqa: ANN401
+def _short_bytes_max(value: Stored) -> int:
     """Members with a score are also in an `EntryOrder`."""
     return REPEATED_BYTES_MAX if isinstance(value, float) else SHORT_BYTES_MAX
 
@@ -70,11 +74,11 @@ class MemberBucket(Bucket):
             self.is_outgrown = True
         return index
 
-    def get(self, member: bytes, digest: int) -> Any:  # noqa: ANN401
+    def get(self, member: bytes, digest: int) -> Stored:
         index = self.find(member, digest)
         return None if index < 0 else self._value_at(index)
 
-    def exchange(self, member: bytes, digest: int, value: Any) -> Any:  # noqa: ANN401
+    def exchange(self, member: bytes, digest: int, value: Stored) -> Stored:
         digest = _known(digest, member)
         index = self.find(member, digest)
         if index < 0:
@@ -93,7 +97,7 @@ class MemberBucket(Bucket):
     def listed(self) -> list[bytes] | None:
         return None
 
-    def _value_at(self, index: int) -> Any:  # noqa: ANN401 - what was put
+    def _value_at(self, index: int) -> Stored:
         """Return one value."""
         values = self._values
         if isinstance(values, Strings):
@@ -109,7 +113,7 @@ class MemberBucket(Bucket):
             return values.between(0, len(self.tags))
         return [True] * len(self.tags) if values is None else [*values]
 
-    def append(self, member: bytes, digest: int, value: Any) -> None:  # noqa: ANN401
+    def append(self, member: bytes, digest: int, value: Stored) -> None:
         values, count, digest = self._values, self.count, _known(digest, member)
         if not count:
             self._values = _column_of([value])
@@ -128,7 +132,7 @@ class MemberBucket(Bucket):
         if count >= _MEMBERS_MAX:
             self.is_outgrown = True
 
-    def pop(self, member: bytes, digest: int) -> Any:  # noqa: ANN401
+    def pop(self, member: bytes, digest: int) -> Stored:
         index = self.find(member, digest)
         if index < 0:
             return None
@@ -144,6 +148,25 @@ class MemberBucket(Bucket):
         elif values is not None:
             del values[index]
         return old
+
+    def without(self, marks: bytes) -> tuple[MemberBucket, int]:
+        """Return a copy without the members whose byte in `marks` is not 0, and their bytes.
+
+        Those include the values, if these are strings. Not for lists of objects.
+        """
+        tags, kept, values = self.tags, StringWriter(), self._values
+        for index in range(i64(len(marks))):
+            if not marks[index]:
+                kept.append(ord(tags[index]))
+        other = MemberBucket(kept.getvalue(), [], [])
+        other.members = self.members.copy()
+        removed_bytes = other.members.remove_marked(marks)
+        if isinstance(values, Strings):
+            other._values = strings = values.copy()
+            removed_bytes += strings.remove_marked(marks)
+        elif values is not None:
+            other._values = unmarked_doubles(values, marks)
+        return other, removed_bytes
 
     def copy(self) -> MemberBucket:
         other, values = MemberBucket(self.tags, [], []), self._values
@@ -175,6 +198,40 @@ class MemberBucket(Bucket):
         yield [BUCKET_PART, self.tags.encode(_ENCODING), self.members.dump(), dump]
 
 
+@final
+class BucketIndex:
+    """Finds members of a bucket that does not change, without a search through all its tags.
+
+    It chains the members by the low bits of their tags. A link is an index plus 1, or 0 at the end.
+    """
+
+    __slots__ = ("_bucket", "_firsts", "_members", "_nexts", "_strings")
+
+    def __init__(self, bucket: MemberBucket) -> None:
+        tags, values = bucket.tags, bucket._values
+        firsts, nexts = vec[i32]([0] * _CHAINS), vec[i32]([0] * len(tags))
+        for index in range(i64(len(tags))):
+            chain = i64(ord(tags[index])) & (_CHAINS - 1)
+            nexts[index] = firsts[chain]
+            firsts[chain] = i32(index + 1)
+        self._bucket, self._firsts, self._nexts = bucket, firsts, nexts
+        self._members = bucket.members.view()
+        self._strings = values.view() if isinstance(values, Strings) else None
+
+    def get(self, member: bytes, digest: int) -> Stored:
+        """Like `Bucket.get`, but return False if the member's chain is too long to walk."""
+        tag = i64(tag_of(digest))
+        index = i64(self._firsts[tag & (_CHAINS - 1)]) - 1
+        for _ in range(_EQUAL_TAGS_MAX):
+            if index < 0:
+                return None
+            if ord(self._bucket.tags[index]) == tag and self._members.get(index) == member:
+                strings = self._strings
+                return self._bucket._value_at(index) if strings is None else strings.get(index)
+            index = i64(self._nexts[index]) - 1
+        return False
+
+
 def columns_of(members: list[bytes], values: list[Any]) -> MemberBucket:
     """Return a bucket of distinct members."""
     tags = StringWriter()
@@ -196,11 +253,20 @@ class BucketBuilder:
     def __len__(self) -> int:
         return len(self._members)
 
-    def add(self, tag: int, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
+    def add(self, tag: int, member: bytes, value: Stored) -> None:
         """Append a member."""
         self._tags.append(tag)
         self._members.append(member)
         self._values.append(value)
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether it has more members than a `MemberBucket` should."""
+        return len(self._members) > _MEMBERS_MAX
+
+    def items(self) -> Iterator[tuple[bytes, Stored]]:
+        """Iterate over the members and their values."""
+        return zip(self._members, self._values, strict=True)
 
     def bucket(self) -> MemberBucket:
         """Return a bucket with the members so far."""

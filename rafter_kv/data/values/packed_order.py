@@ -9,13 +9,14 @@ from typing import Any, Final
 from mypy_extensions import i64
 
 from rafter_kv.data.values.entry_order import Order
+from rafter_kv.data.values.order_chunks import AnyEntry
 from rafter_kv.data.values.packed_array import end_of, first_offset, score_at, string_at
 
 _LANES: Final = 1024
 _ONES: Final = int.from_bytes(b"\0\1" * _LANES, "big")
 
 
-def _entry_at(data: bytes, at: i64) -> Any:  # noqa: ANN401 - see `order_chunks`
+def _entry_at(data: bytes, at: i64) -> AnyEntry:
     return score_at(data, end_of(data, at)), string_at(data, at)
 
 
@@ -34,7 +35,7 @@ class PackedOrder(Order):
     def __iter__(self) -> Iterator[Any]:
         return iter(self.between(0, self._count))
 
-    def position(self, entry: Any) -> int:  # noqa: ANN401
+    def position(self, entry: AnyEntry) -> int:
         data, below = self._data, 0
         score = float(entry[0])
         member: bytes = entry[1]
@@ -47,7 +48,7 @@ class PackedOrder(Order):
             at = end_of(data, after)
         return below
 
-    def at(self, position: int) -> Any:  # noqa: ANN401
+    def at(self, position: int) -> AnyEntry:
         position %= self._count
         return self.between(position, position + 1)[0]
 
@@ -85,7 +86,7 @@ class PackedOrder(Order):
             at = end_of(data, after)
         return offsets
 
-    def _extreme(self, is_last: bool) -> Any:  # noqa: ANN401
+    def _extreme(self, is_last: bool) -> AnyEntry:
         data, score = self._data, self.end_score(is_last)
         offsets = self._offsets_within(score, score)
         members = [string_at(data, at) for at in offsets]
@@ -133,7 +134,7 @@ class IndexedOrder(Order):
     def _offset(self, position: int) -> int:
         return self._begin + ((self.offsets[2 * position] << 8) | self.offsets[2 * position + 1])
 
-    def position(self, entry: Any) -> int:  # noqa: ANN401
+    def position(self, entry: AnyEntry) -> int:
         return self._position(float(entry[0]), entry[1])
 
     def _position(self, score: float, member: bytes) -> int:
@@ -148,7 +149,7 @@ class IndexedOrder(Order):
                 high = middle
         return low
 
-    def at(self, position: int) -> Any:  # noqa: ANN401
+    def at(self, position: int) -> AnyEntry:
         return _entry_at(self.data, self._offset(position % len(self)))
 
     def between(self, start: int, stop: int) -> list[Any]:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, packed_memory
 from rafter_kv.data.values.packed_array import string_bytes
+from rafter_kv.data.values.table import Lookup
 from rafter_kv.data.values.table_collection import TableCollection
 
 _COLUMN_BYTES: Final = 8
@@ -48,6 +49,10 @@ class SetValue(TableCollection):
 
     def has(self, member: bytes) -> bool:
         return self.table.get(member) is not None
+
+    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int) -> list[Any]:  # noqa: ARG002
+        """Return 1 for each member that is there, and 0 for any other."""
+        return [int(lookup.get(member) is not None) for member in members]
 
     def add(self, member: bytes) -> bool:
         """Add a member; return whether it is new."""

@@ -13,6 +13,8 @@ from itertools import chain
 from math import copysign
 from typing import Any, Final, TypeAlias
 
+from librt.strings import BytesWriter
+
 from rafter_core.slices import Incremental
 from rafter_kv.costs import CHANGES_PER_PAGE, COPIED_PER_STEP, pages_of
 from rafter_kv.data.values.collection import (
@@ -25,6 +27,7 @@ from rafter_kv.data.values.collection import (
 from rafter_kv.data.values.columns import REPEATED_BYTES_MAX
 from rafter_kv.data.values.entry_order import ORDER_PART, WHOLE_CHUNK_MIN, EntryOrder, Order
 from rafter_kv.data.values.long_sort import sort_incrementally
+from rafter_kv.data.values.member_bucket import MemberBucket
 from rafter_kv.data.values.packed_array import OF_SCORES, string_bytes
 from rafter_kv.data.values.packed_order import IndexedOrder, PackedOrder, indexed
 from rafter_kv.data.values.relocation import Relocation, relocated
@@ -51,16 +54,14 @@ _INDEXED_MIN: Final = 32
 _INDEXED_BYTES: Final = 600
 _MEMBERS_PER_USE: Final = 4
 """An indexed array serves one more search per this many members, since decoding costs a sort."""
-_FILTERED_SHARE: Final = 8
-"""To remove more than 1/N of the members, a pass over all is cheaper than a search for each."""
 _DELETED_MAX: Final = 4096
 
 Entry: TypeAlias = tuple[float, bytes]
 """Score and member: they compare as Redis orders them."""
 
 
-class _Outside:
-    """The entries before one and after another."""
+class _Span:
+    """The entries from one to another."""
 
     __slots__ = ("_first", "_high", "_last", "_low")
 
@@ -68,10 +69,15 @@ class _Outside:
         self._low, self._first = first
         self._high, self._last = last
 
-    def has(self, member: bytes, score: float) -> bool:
-        if score < self._low or (score == self._low and member < self._first):
-            return True
-        return score > self._high or (score == self._high and member > self._last)
+    def marks(self, bucket: MemberBucket) -> bytes:
+        """Return a byte for each member of a bucket: 1 if it is in the span, otherwise 0."""
+        marks = BytesWriter()
+        scores: list[float] = bucket.values()
+        for at, score in enumerate(scores):
+            is_before = score == self._low and bucket.member_at(at) < self._first
+            is_after = score == self._high and bucket.member_at(at) > self._last
+            marks.append(int(self._low <= score <= self._high and not is_before and not is_after))
+        return marks.getvalue()
 
 
 class SortedSet(TableCollection):
@@ -200,9 +206,19 @@ class SortedSet(TableCollection):
                     order.remove((old, member))
                     member = self._shared(member)
                 order.add((score, member))
-        elif len(self.table) > SORTED_AT_ONCE_MAX:
+        elif len(self.table) > SORTED_AT_ONCE_MAX and not self.table.is_gathering:
             self.order()
         return old
+
+    def gather(self, count: int) -> None:
+        self.table.gather(count)
+        if self.table.is_gathering:
+            self._order = self._index = None
+
+    def settle(self) -> Incremental[None]:
+        if self._order is None and len(self.table) > SORTED_AT_ONCE_MAX:
+            yield from self._build_order(None)
+        yield from self.table.settle()
 
     def _follow(
         self, index: IndexedOrder, member: bytes, old: float | None, new: float | None
@@ -257,6 +273,12 @@ class SortedSet(TableCollection):
             self.take_table(table)
             return
         self.table, self.is_compact = table, False
+        size_bytes = yield from self._build_order(ordered)
+        self._bytes += size_bytes
+
+    def _build_order(self, ordered: list[list[Any]] | None) -> Incremental[int]:
+        """Make the order of a large table, as in `adopt`; return the length of all members."""
+        table, size_bytes = self.table, 0
         if ordered is None:
             pages: list[list[Any]] = []
             for entries in pages_of(zip(table.values(), table.members(), strict=True)):
@@ -269,11 +291,12 @@ class SortedSet(TableCollection):
             chunk += page
             for entry in page:
                 member: bytes = entry[1]
-                self._bytes += len(member)
+                size_bytes += len(member)
             if len(chunk) >= WHOLE_CHUNK_MIN or len(order) + len(chunk) == len(table):
                 order.append_sorted(chunk)
                 chunk = []
             yield len(page) // 2
+        return size_bytes
 
     def remove(self, member: bytes) -> bool:
         """Remove a member; return whether it existed."""
@@ -288,19 +311,28 @@ class SortedSet(TableCollection):
             order.remove((score, member))
         return True
 
+    def _filter(self, chosen: set[bytes]) -> Incremental[None]:
+        yield from super()._filter(chosen)
+        if self._order is not None:
+            yield from self._order.filter(chosen)
+
     def between(self, start: int, stop: int, is_reverse: bool) -> Iterator[Entry]:
         """Iterate over the entries from position `start` to before `stop` of the order.
 
         Begins at the end if `is_reverse`. Only a fork may be changed meanwhile.
         """
-        order = self.order()
-        for done in range(0, stop - start, PAGE_VALUES):
+        return chain.from_iterable(self.pages_between(start, stop, is_reverse))
+
+    def pages_between(self, start: int, stop: int, is_reverse: bool) -> Iterator[list[Entry]]:
+        """Like `between`, in lists of up to half a page of values."""
+        order, size = self.order(), PAGE_VALUES // 2
+        for done in range(0, stop - start, size):
             if is_reverse:
                 end = stop - done
-                yield from reversed(order.between(max(start, end - PAGE_VALUES), end))
+                yield order.between(max(start, end - size), end)[::-1]
             else:
                 begin = start + done
-                yield from order.between(begin, min(begin + PAGE_VALUES, stop))
+                yield order.between(begin, min(begin + size, stop))
 
     def remove_between(self, start: int, stop: int) -> list[Entry]:
         """Remove the entries from position `start` to before `stop` of the order; return them."""
@@ -316,21 +348,16 @@ class SortedSet(TableCollection):
                 self._follow(self._index, member, score, None)
         return entries
 
-    def discards_faster(self, count: int) -> bool:
-        """Return whether `discard_between` takes less time than `remove_between` for so many."""
-        is_many = count > CHANGES_PER_PAGE and _FILTERED_SHARE * count > len(self.table)
-        return is_many and self.table.can_filter
-
     def discard_between(self, start: int, stop: int) -> Incremental[None]:
         """Like `remove_between`, for any number of entries, which it does not return."""
         order, count = self._order, stop - start
-        if order is None or not self.discards_faster(count):
+        if order is None or not self.filters_faster(count):
             for left in range(count, 0, -CHANGES_PER_PAGE):
                 size = len(self.remove_between(start, start + min(left, CHANGES_PER_PAGE)))
                 yield size * self.table.change_cost
             return
-        outside = _Outside(order.at(start), order.at(stop - 1))
-        removed_bytes = yield from self.table.filter(outside.has)
+        span = _Span(order.at(start), order.at(stop - 1))
+        removed_bytes = yield from self.table.filter(span.marks)
         self._bytes -= removed_bytes
         for left in range(count, 0, -_DELETED_MAX):
             order.delete(start, min(left, _DELETED_MAX))

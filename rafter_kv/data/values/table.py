@@ -6,16 +6,26 @@ dict while it is in use. Beyond, each is a compact `MemberBucket`.
 
 Members are ordered by bucket, then by insertion. Buckets depend only on the writes, and snapshots
 record their number, so all replicas have the same order.
+
+A command on many members can avoid a search in the columns for each: see `Table.gather` to add
+them, `Table.filter` to remove them, and `Lookup` to read them. The results are the same.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sized
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, final
 
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
-from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
+from rafter_kv.costs import (
+    CHANGE_COST,
+    CHANGES_PER_PAGE,
+    COPIED_PER_STEP,
+    COPIES,
+    SHARED_COST,
+    pages_of,
+)
 from rafter_kv.data.values import crowded_bucket, packed_array
 from rafter_kv.data.values.bucket import (
     IN_PLACE_BYTES_MAX,
@@ -25,17 +35,23 @@ from rafter_kv.data.values.bucket import (
     Bucket,
     DictBucket,
     PackedBucket,
+    Stored,
     digest_of,
     low_bits,
     reversed_bits,
     tag_of,
 )
-from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX, PART_BYTES, PART_ITEMS
+from rafter_kv.data.values.collection import (
+    PACKED_MEMBERS_MAX,
+    PART_BYTES,
+    PART_ITEMS,
+)
 from rafter_kv.data.values.columns import LONG_PART, encode_exactly
 from rafter_kv.data.values.crowded_bucket import CrowdedBucket
 from rafter_kv.data.values.member_bucket import (
     BUCKET_PART,
     BucketBuilder,
+    BucketIndex,
     MemberBucket,
     columns_of,
     load_bucket,
@@ -50,6 +66,12 @@ WHOLE_MAX: Final = 128
 _TRIES: Final = 64
 _RESERVED_MAX: Final = 512
 """The most buckets that are created at once."""
+GATHERED_MAX: Final = 20_000
+"""The most members of a temporary dict or set: growing to this size takes under a millisecond."""
+_PASS_SHARE: Final = 8
+"""For more than 1/N of the members, a pass over all is cheaper than a search for each."""
+_INDEXED_MAX: Final = 128
+"""The most buckets of which a `Lookup` keeps copies."""
 _BUCKET_BYTES: Final = 500
 TABLE_PART: Final = "table"
 
@@ -61,7 +83,7 @@ class Table:
     iterators, forks and other threads are not disturbed.
     """
 
-    __slots__ = ("_buckets", "_count", "_crowded", "_long", "_owned", "_round")
+    __slots__ = ("_buckets", "_count", "_crowded", "_long", "_owned", "_round", "is_gathering")
 
     def __init__(self, first: Bucket | None = None) -> None:
         self._buckets: list[Bucket] = [DictBucket({}) if first is None else first]
@@ -73,6 +95,8 @@ class Table:
         # Buckets that no fork shares; None for all.
         self._owned: set[int] | None = None
         self._long: list[bytes] | None = None
+        self.is_gathering = False
+        """Whether it is between `gather` and `settle`."""
 
     def __len__(self) -> int:
         return self._count
@@ -98,7 +122,7 @@ class Table:
         """The memory that it needs besides the columns of its members."""
         return _BUCKET_BYTES * len(self._buckets) + crowded_bucket.MEMBER_BYTES * self._crowded
 
-    def get(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
+    def get(self, member: bytes) -> Stored:
         """Return the value of a member, None if it is not there."""
         digest = self._digest(member)
         number = self._number_for(digest)
@@ -116,11 +140,11 @@ class Table:
         index = bucket.find(member, digest) if isinstance(bucket, MemberBucket) else -1
         return member if index < 0 else bucket.member_at(index)
 
-    def put(self, member: bytes, value: Any) -> bool:  # noqa: ANN401 - any but None
+    def put(self, member: bytes, value: Stored) -> bool:
         """Set the value of a member; return whether the member is new."""
         return self.exchange(member, value) is None
 
-    def exchange(self, member: bytes, value: Any) -> Any:  # noqa: ANN401 - any but None
+    def exchange(self, member: bytes, value: Stored) -> Stored:
         """Set the value of a member and return the one that it had, None if the member is new."""
         digest = self._digest(member)
         number = self._number_for(digest)
@@ -131,26 +155,67 @@ class Table:
         if old is None:
             self._count += 1
             self._crowded += isinstance(bucket, CrowdedBucket)
-            if self._count > BUCKET_MEMBERS_MAX * len(self._buckets):
+            if self._count > BUCKET_MEMBERS_MAX * len(self._buckets) and not self.is_gathering:
                 self._split()
         return old
 
-    def add(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
+    def add(self, member: bytes, value: Stored) -> None:
         """Like `put`, for a new member of a table that was never packed or forked: no search."""
         self.restore(member, value)
-        if self._count > BUCKET_MEMBERS_MAX * len(self._buckets):
+        if self._count > BUCKET_MEMBERS_MAX * len(self._buckets) and not self.is_gathering:
             self._split()
 
-    def reserve(self, count: int) -> None:
-        """Prepare an empty table that will grow to at least `count` members before it is read.
+    def gather(self, count: int) -> None:
+        """Prepare for up to `count` more members: a small table will collect them in one dict.
 
-        This saves the splits on the way, and gives the same table: the number of buckets follows
-        from the number of members, and a split keeps their order.
+        Call `settle` as soon as it `is_overfull`, and at the end, before anything depends on the
+        order. This saves the splits on the way, and gives the same table: the number of buckets
+        follows from the number of members, and a split keeps their order.
         """
-        if count > BUCKET_MEMBERS_MAX:
-            self.begin_with(min((count - 1) // BUCKET_MEMBERS_MAX + 1, _RESERVED_MAX))
+        will_split = self._count + count > BUCKET_MEMBERS_MAX
+        if len(self._buckets) == 1 and will_split and self._is_many(count):
+            self._buckets, self._owned = [DictBucket(dict(self.items()))], None
+            self._crowded, self.is_gathering = 0, True
 
-    def pop(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
+    def reserve(self, count_min: int) -> None:
+        """Like `gather`, for an empty table that will have at least `count_min` members."""
+        if count_min > GATHERED_MAX:
+            self.begin_with(min(_buckets_for(count_min), _RESERVED_MAX))
+        else:
+            self.is_gathering = True
+
+    @property
+    def is_overfull(self) -> bool:
+        """Whether it has gathered as many members as one dict should have."""
+        return self.is_gathering and self._count > GATHERED_MAX
+
+    def settle(self) -> Incremental[None]:
+        """Divide the members that were gathered, if any, into their buckets."""
+        was_gathering, self.is_gathering = self.is_gathering, False
+        if not was_gathering or self._count <= BUCKET_MEMBERS_MAX:
+            return
+        members, values = self._buckets[0].keys(), self._buckets[0].values()
+        self._count = self._crowded = 0
+        self.begin_with(_buckets_for(len(members)))
+        builders = [BucketBuilder() for _ in self._buckets]
+        for at, member in enumerate(members):
+            digest = digest_of(member)
+            builders[self._number_for(digest)].add(tag_of(digest), member, values[at])
+            if at % STEPS_PER_TURN == STEPS_PER_TURN - 1:
+                yield STEPS_PER_TURN // 4
+        members, values = [], []  # so that each builder frees its share
+        while builders:
+            builder = builders.pop()
+            if builder.is_crowded:
+                for member, value in builder.items():
+                    self.restore(member, value)
+                    yield CHANGE_COST
+            else:
+                self._buckets[len(builders)] = builder.bucket()
+                self._count += len(builder)
+                yield len(builder) // 4
+
+    def pop(self, member: bytes) -> Stored:
         """Remove a member and return its value, None if it was not there."""
         if self._owned is not None and self.get(member) is None:
             return None  # without copying its bucket
@@ -167,27 +232,27 @@ class Table:
     def _is_sparse(self) -> bool:
         return len(self._buckets) > 1 and self._count < _BUCKET_MEMBERS_MIN * len(self._buckets)
 
-    @property
-    def can_filter(self) -> bool:
-        """Whether `filter` may be used: no bucket is a dict, an array, or of unbounded size."""
-        return self.has_columns and not self._crowded
+    def _is_many(self, count: int) -> bool:
+        return count > CHANGES_PER_PAGE and _PASS_SHARE * count > self._count
 
-    def filter(self, is_kept: Callable[[bytes, Any], bool]) -> Incremental[int]:
-        """Remove members bucket by bucket, with the effect of `pop`; return their total length."""
+    def filters_faster(self, count: int) -> bool:
+        """Return whether `filter` may be used, and removes so many members faster than `pop`."""
+        return self._is_many(count) and self.has_columns and not self._crowded
+
+    def filter(self, mark: Callable[[MemberBucket], bytes]) -> Incremental[int]:
+        """Remove members with the effect of `pop`; return the length of all their strings.
+
+        `mark` returns a byte for each member of a bucket: 0 to keep it. See `filters_faster`.
+        """
         removed_bytes = 0
         for number in range(len(self._buckets)):
             bucket = self._buckets[number]
-            members, values = bucket.keys(), bucket.values()
-            assert isinstance(bucket, MemberBucket), "see `can_filter`"
-            kept = BucketBuilder()
-            for at in range(len(members)):
-                if is_kept(members[at], values[at]):
-                    kept.add(ord(bucket.tags[at]), members[at], values[at])
-                else:
-                    removed_bytes += len(members[at])
-            self._buckets[number] = kept.bucket()
-            self._count -= len(members) - len(kept)
-            yield len(members) // 4  # without a search
+            assert isinstance(bucket, MemberBucket), "see `filters_faster`"
+            kept, size_bytes = bucket.without(mark(bucket))
+            self._buckets[number] = kept
+            self._count -= bucket.count - kept.count
+            removed_bytes += size_bytes
+            yield bucket.count // 4  # without a search
         self._owned = None
         while self._is_sparse():
             cost = CHANGE_COST * (1 + self._buckets[-1].count)
@@ -464,7 +529,7 @@ class Table:
             self._buckets = [MemberBucket("", [], []) for _ in range(bucket_count)]
             self._reshaped()
 
-    def restore(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
+    def restore(self, member: bytes, value: Stored) -> None:
         """Append a member without splitting buckets."""
         digest = self._digest(member)
         bucket = self._bucket(self._number_for(digest))
@@ -475,6 +540,8 @@ class Table:
     @property
     def change_cost(self) -> int:
         """The cost of changing one member."""
+        if self.is_gathering:
+            return 1
         return CHANGE_COST if self._owned is None else SHARED_COST
 
     def relocating(self, move_member: Move | None) -> Relocation:
@@ -596,6 +663,47 @@ class Table:
         self._reshaped()
         if self._crowded or has_grown:
             self._count_crowded()
+
+
+@final
+class Lookup:
+    """Reads up to `count` members of a table that does not change meanwhile.
+
+    If they are many, it makes an index of each bucket, but not before a part of them have been
+    asked for: the caller may stop early.
+    """
+
+    __slots__ = ("_indexes", "_plain_left", "_table")
+
+    def __init__(self, table: Table, count: int) -> None:
+        table.expect(count)
+        is_worth = table.has_columns and table._is_many(count)
+        size = table.bucket_count if is_worth and table.bucket_count <= _INDEXED_MAX else 0
+        self._table = table
+        self._indexes: list[BucketIndex | None] = [None] * size
+        self._plain_left = USES_MAX * size if size else -1
+
+    def get(self, member: bytes) -> Stored:
+        """Return the value of a member, None if it is not there."""
+        table = self._table
+        if self._plain_left:
+            self._plain_left -= 1
+            return table.get(member)
+        digest = digest_of(member)
+        number = table._number_for(digest)
+        index = self._indexes[number]
+        if index is None:
+            bucket = table._bucket(number)
+            if not isinstance(bucket, MemberBucket):
+                return bucket.get(member, digest)
+            index = self._indexes[number] = BucketIndex(bucket)
+        value = index.get(member, digest)
+        return table.get(member) if value is False else value
+
+
+def _buckets_for(count: int) -> int:
+    """Return the number of buckets of a table that has grown to some members."""
+    return (count - 1) // BUCKET_MEMBERS_MAX + 1
 
 
 def _keys(bucket: Bucket) -> list[bytes]:

@@ -3,6 +3,8 @@
 That includes the order of the members in their table, which decides scans and SPOP.
 """
 
+from collections.abc import Iterable
+from itertools import chain
 from random import Random
 from typing import Any
 
@@ -11,9 +13,12 @@ import pytest
 from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.bucket import digest_of, tag_of
+from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
+from rafter_kv.data.values.table import GATHERED_MAX
 from rafter_kv.data.values.table_collection import TableCollection
-from rafter_kv.results import LongResult
+from rafter_kv.results import SET, LongResult
 
 
 def run(keyspace: KeySpace, *words: object) -> Any:
@@ -93,3 +98,119 @@ def test_a_hyperloglog_has_the_same_bytes_however_its_elements_are_grouped() -> 
         for element in range(first, first + 400):
             run(keyspace, "PFADD", "singly", element)
         assert run(keyspace, "GET", "together") == run(keyspace, "GET", "singly")
+
+
+def names(numbers: Iterable[int]) -> list[bytes]:
+    """Return members, of which some are too long for a column."""
+    return [b"%d" % number + b"m" * (0, 9, 70, 300)[number % 4] for number in numbers]
+
+
+def words_of(name: str, members: list[bytes], random: Random) -> list[list[object]]:
+    """Return the arguments of each member."""
+    if name == "HSET":
+        return [[member, "v" * random.choice([0, 5, 300])] for member in members]
+    if name.startswith("ZADD"):
+        return [[random.choice(["-0", 0, 1, random.random()]), member] for member in members]
+    return [[member] for member in members]
+
+
+def filled_twice(name: str, size: int, is_idle: bool) -> tuple[KeySpace, KeySpace]:
+    """Return two keyspaces, each with a key "a" that was filled member by member, and its copy."""
+    keyspaces = Databases().first, Databases().first
+    for keyspace in keyspaces:
+        for words in words_of(name, names(range(size)), Random(size)):
+            run(keyspace, name.split()[0], "a", *words)
+        if is_idle:
+            value = keyspace.take(b"a", 0)
+            assert isinstance(value, TableCollection)
+            value.compact()
+        run(keyspace, "COPY", "a", "copy")
+    return keyspaces
+
+
+@pytest.mark.parametrize("name", ["HSET", "SADD", "ZADD", "ZADD GT CH"])
+@pytest.mark.parametrize(
+    ("size", "count", "is_idle"), [(1, 1100, False), (20, 3300, True), (900, 2500, True)]
+)
+def test_adding_many_is_adding_one_after_another(
+    name: str, size: int, count: int, is_idle: bool
+) -> None:
+    together, singly = filled_twice(name, size, is_idle)
+    before, random = state(together, b"a"), Random(count)
+    command, *options = name.split()
+    each = words_of(name, names(random.choices(range(2 * count), k=count)), random)
+    reply = run(together, command, "a", *options, *chain(*each))
+    assert reply == sum(run(singly, command, "a", *options, *words) for words in each)
+    assert state(together, b"a") == state(singly, b"a")
+    assert state(together, b"copy") == before
+
+
+def test_a_command_with_more_members_than_one_dict_gathers_adds_them_in_turn() -> None:
+    keyspace, members = Databases().first, [b"%d" % at for at in range(GATHERED_MAX + 1500)]
+    assert run(keyspace, "SADD", "together", *members) == len(members)
+    keyspace.put(b"singly", SetValue(members))
+    assert state(keyspace, b"together") == state(keyspace, b"singly")
+    assert run(keyspace, "SREM", "together", *members[1:]) == len(members) - 1
+    assert run(keyspace, "SMEMBERS", "together")[1:] == [b"0"]
+
+
+@pytest.mark.parametrize(("add", "name"), [("HSET", "HDEL"), ("SADD", "SREM"), ("ZADD", "ZREM")])
+@pytest.mark.parametrize(
+    ("size", "count", "is_idle"),
+    [(700, 300, True), (1500, 700, False), (3100, 600, False), (3100, 3300, False)],
+)
+def test_removing_many_is_removing_one_after_another(
+    add: str, name: str, size: int, count: int, is_idle: bool
+) -> None:
+    together, singly = filled_twice(add, size, is_idle)
+    if add == "ZADD":
+        run(together, "ZRANGE", "a", 0, 0)  # a small set has no order until it is read
+    before = state(together, b"a")
+    members = names([0, 0, *Random(count).sample(range(size + size // 10), count)])
+    assert run(together, name, "a", *members) == sum(run(singly, name, "a", m) for m in members)
+    assert state(together, b"a") == state(singly, b"a")
+    assert state(together, b"copy") == before
+
+
+def test_deleting_many_fields_deletes_their_deadlines() -> None:
+    keyspace, fields = filled_twice("HSET", 1500, False)[0], names(range(700))
+    run(keyspace, "HEXPIRE", "a", 100, "FIELDS", 1, fields[0])
+    assert run(keyspace, "HDEL", "a", *fields) == 700
+    value = keyspace.read(b"a", 0)
+    assert isinstance(value, TableCollection)
+    assert value.first_deadline_ms() == 0
+
+
+@pytest.mark.parametrize(
+    ("add", "many", "one"),
+    [("HSET", "HMGET", "HGET"), ("SADD", "SMISMEMBER", "SISMEMBER"), ("ZADD", "ZMSCORE", "ZSCORE")],
+)
+@pytest.mark.parametrize(("size", "is_idle"), [(700, True), (2500, False)])
+def test_reading_many_is_reading_one_after_another(
+    add: str, many: str, one: str, size: int, is_idle: bool
+) -> None:
+    keyspace = filled_twice(add, size, is_idle)[0]
+    members = names(Random(size).choices(range(2 * size), k=size))
+    assert run(keyspace, many, "a", *members) == [run(keyspace, one, "a", m) for m in members]
+
+
+def test_many_members_with_similar_tags_are_all_found() -> None:
+    candidates = [b"%d" % number for number in range(60_000)]
+    similar = [member for member in candidates if not tag_of(digest_of(member)) % 2048]
+    keyspace, members = Databases().first, [*dict.fromkeys(candidates[:600] + similar[1:])]
+    value = SetValue(members)
+    value.compact()
+    keyspace.put(b"a", value)
+    assert len(similar) > 20
+    found = run(keyspace, "SMISMEMBER", "a", *members, similar[0])
+    assert found == [1] * len(members) + [int(similar[0] in members)]
+
+
+@pytest.mark.parametrize("keys", [("SDIFF", "few", "many"), ("SINTER", "many", "few")])
+def test_a_small_set_is_compared_with_a_large_one_at_once(keys: tuple[str, ...]) -> None:
+    keyspace = Databases().first
+    run(keyspace, "SADD", "many", *range(3000))
+    run(keyspace, "SADD", "few", 1, -1)
+    arguments = [word.encode() for word in keys]
+    result = OPERATIONS[arguments[0]](keyspace, arguments, 0)
+    assert result == [SET, b"-1" if keys[0] == "SDIFF" else b"1"]

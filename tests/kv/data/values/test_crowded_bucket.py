@@ -6,10 +6,11 @@ import msgpack
 import pytest
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
+from rafter_core.slices import finish
 from rafter_kv.data.state.seeded_random import SeededRandom
 from rafter_kv.data.values.crowded_bucket import CrowdedBucket
 from rafter_kv.data.values.set_value import SetValue
-from rafter_kv.data.values.table import Table
+from rafter_kv.data.values.table import Lookup, Table
 
 
 def place(member: bytes) -> int:
@@ -77,3 +78,16 @@ def test_a_scan_returns_pages_in_the_order_of_the_reversed_hashes(length: int) -
         assert max(map(len, pages)) == 10
         value.remove(b"%d" % number)
         value.add(b"new:%d" % number)
+
+
+def test_colliding_members_are_gathered_into_their_bucket_and_found_by_a_lookup() -> None:
+    members, table = in_first_bucket(5000), Table()
+    table.gather(len(members))
+    for member in members:
+        table.put(member, True)
+    finish(table.settle())
+    assert crowded_count(table) == 5000
+    assert [*table.image_parts(5, 8)] == [*SetValue(members).image_parts()]
+    lookup = Lookup(table, len(members))
+    assert all(lookup.get(member) for member in members)
+    assert lookup.get(b"missing") is None

@@ -16,13 +16,19 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.snapshots import collection_digest
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, Result
-from rafter_kv.server.dispatch.splitter import ARGUMENTS_PER_PART_MAX, LargeGather, Split
+from rafter_kv.server.dispatch.splitter import (
+    ARGUMENTS_PER_PART_MAX,
+    LONG_PART_ARGUMENTS_MAX,
+    LargeGather,
+    Split,
+)
 from tests.daemon.fakes import FakeConnection
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.support.raw_client import RawClient
 
 COUNT = 3001
-MEMBERS = [b"m:%d" % (number * 7 % 2500) for number in range(COUNT)]
+MEMBERS = [b"m:%d" % (at * 7 % 2500) + b"." * (at % 2 * 1200) for at in range(COUNT)]
+"""All have more bytes than a long part may have, and so do the first 2,000."""
 PAIRS = [word for member in MEMBERS for word in (member, b"v" + member)]
 SCORES = [word for at, member in enumerate(MEMBERS) for word in (b"%d.5" % (at % 91), member)]
 PLACES = [
@@ -133,7 +139,12 @@ def test_thousands_of_members_do_what_the_whole_command_would(name: str, protoco
             expected = encode(_execute(whole, command), protocol)
             assert client.command(*command) == expected, command[:4]
             assert _state(front_end.keyspaces[1]) == _state(whole)
-    assert max(len(command) for _, command, _ in front_end.submitted) <= ARGUMENTS_PER_PART_MAX
+    for _, part, _ in front_end.submitted:
+        division = DATA_COMMANDS[part[0]].division
+        if division is not None and division.is_incremental:
+            assert sum(map(len, part[2:])) <= 1 << 20
+        else:
+            assert len(part) <= ARGUMENTS_PER_PART_MAX
     assert front_end.errors == []
 
 
@@ -159,11 +170,23 @@ def test_the_parts_are_executed_together_and_in_turns_of_the_loop() -> None:
         assert [member for command in commands[1:-1] for member in command[3:]] == MEMBERS
 
 
+def test_a_command_that_yields_by_itself_has_long_parts() -> None:
+    front_end = FakeFrontEnd()
+    members = [b"%d" % number for number in range(LONG_PART_ARGUMENTS_MAX)]
+    with serving(front_end) as server, RawClient(server.port) as client:
+        assert client.command(b"SADD", b"k", *members[:5000]) == b":5000\r\n"
+        assert [len(command) for _, command, _ in front_end.submitted] == [5002]
+        expected = encode([1] * 5000 + [0] * (len(members) - 5000), 2)
+        assert client.command(b"SMISMEMBER", b"k", *members) == expected
+        ((_, (first, second)),) = front_end.together
+        assert len(second) <= ARGUMENTS_PER_PART_MAX < len(first) <= LONG_PART_ARGUMENTS_MAX
+
+
 def test_commands_after_one_with_many_members_take_effect_after_it() -> None:
     with serving() as server, RawClient(server.port) as client:
         words = b"".join(b"$%d\r\n%b\r\n" % (len(member), member) for member in MEMBERS)
-        client.send(b"SADD k m:1\r\n*%d\r\n$4\r\nSREM\r\n$1\r\nk\r\n%b" % (COUNT + 2, words))
-        client.send(b"EXISTS k\r\nSADD k m:1\r\n")
+        client.send(b"SADD k m:0\r\n*%d\r\n$4\r\nSREM\r\n$1\r\nk\r\n%b" % (COUNT + 2, words))
+        client.send(b"EXISTS k\r\nSADD k m:0\r\n")
         assert [client.reply() for _ in range(4)] == [b":1\r\n", b":1\r\n", b":0\r\n", b":1\r\n"]
 
 
