@@ -27,7 +27,7 @@ from rafter_kv.data.commands.arguments import option_count, require_integer
 from rafter_kv.data.commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_keys import gather, read_sorted_set, store
-from rafter_kv.data.commands.sorted_sets import add_member, add_members
+from rafter_kv.data.commands.sorted_sets import add_member, add_parsed
 from rafter_kv.data.growth_rules import Part, Stores
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.columns import Strings
@@ -150,7 +150,7 @@ def _first_place(arguments: Arguments) -> int:
 
 @command(b"GEOADD", -5, GROW, "3.2.0", "Adds members to a geospatial index.",
          "O(M*log(N)) where N is the size of the sorted set and M the number of members.",
-         division=Division(step=3, find_first=_first_place,
+         division=Division(step=3, find_first=_first_place, is_incremental=True,
                            check=lambda words: _parse_place(words[0], words[1])),
          access=Access.WRITE)  # fmt: skip
 def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -160,13 +160,14 @@ def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         score = score_of(_parse_place(arguments[2], arguments[3]))
         return add_member(keyspace, arguments[1], arguments[4], score, now_ms)
     options = {option.upper() for option in arguments[2:first]}
-    words = arguments[first:]
-    if len(words) % 3 or options >= {b"NX", b"XX"}:
+    words = [*arguments[first:]]
+    if not words or len(words) % 3 or options >= {b"NX", b"XX"}:
         return SYNTAX_ERROR
-    pairs: list[bytes] = []
-    for longitude, latitude, member in zip(words[::3], words[1::3], words[2::3], strict=True):
-        pairs += (b"%d" % score_of(_parse_place(longitude, latitude)), member)
-    return add_members(keyspace, arguments[1], options, pairs, now_ms)
+    return run_inline(add_parsed(keyspace, arguments[1], options, words, 3, _parse_places, now_ms))
+
+
+def _parse_places(words: list[bytes]) -> list[float]:
+    return [score_of(_parse_place(words[at], words[at + 1])) for at in range(0, len(words), 3)]
 
 
 @command(b"GEOPOS", -2, READ, "3.2.0", "Returns the longitude and latitude of members.",
