@@ -12,6 +12,8 @@ from rafter_transport.addresses import HOST_PORT_FORM, PORT_MAX, format_address,
 ADDRESS_FORM = f"{HOST_PORT_FORM}, with a port from 1 to {PORT_MAX}"
 MEMBER_FORM = "id@host:port, for example 1@127.0.0.1:17379"
 
+_CACHED_MAX = 1024
+"""A configuration parses its addresses at each use, as for each reply to INFO."""
 _HOST_NAME = re.compile(
     r"(?=.{1,253}$)[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*\.?$"
 )
@@ -27,6 +29,7 @@ class Address(NamedTuple):
         return format_address(self.host, self.port)
 
     @classmethod
+    @functools.lru_cache(maxsize=_CACHED_MAX)
     def parse(cls, text: str) -> Address:
         """Parse `host:port` for a configuration. Raises ValueError, which says what is wrong.
 
@@ -66,7 +69,7 @@ class Address(NamedTuple):
         return mine == theirs
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=_CACHED_MAX)
 def parse_member(text: str) -> tuple[int, Address]:
     """Parse `id@host:port`, one item of `cluster.initial`. Raises ValueError like `Address.parse`.
 
@@ -90,6 +93,7 @@ def _looks_numeric(host: str) -> bool:
     return host.rstrip(".").rpartition(".")[2].isdigit()
 
 
+@functools.lru_cache(maxsize=_CACHED_MAX)
 def _literal(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         return ipaddress.ip_address(host)

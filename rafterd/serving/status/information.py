@@ -59,7 +59,7 @@ def node_information(
     sections: dict[str, dict[str, object]] = {
         "Server": _server(config, shared),
         "Clients": {"maxclients": config.client.connections_max * shared.shards},
-        "Memory": _memory(config, shared, shard),
+        "Memory": _memory(config, shared, shard, totals),
         "Persistence": save_information(shared),
         "Stats": {
             "instantaneous_input_kbps": _kilobytes(
@@ -99,11 +99,13 @@ def _server(config: Config, shared: SharedState) -> dict[str, object]:
     }
 
 
-def _memory(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
+def _memory(
+    config: Config, shared: SharedState, shard: int, totals: list[int]
+) -> dict[str, object]:
     resident_bytes = node_resident_bytes(shared)
-    total_bytes, client_bytes = used_bytes(shared), shared.total(Counter.MEMORY_CLIENTS_BYTES)
-    tracking_bytes = shared.total(Counter.TRACKING_BYTES)
-    peak_bytes = max(total_bytes, shared.total(Counter.MEMORY_BYTES_MAX))
+    total_bytes, client_bytes = used_bytes(shared), totals[Counter.MEMORY_CLIENTS_BYTES]
+    tracking_bytes = totals[Counter.TRACKING_BYTES]
+    peak_bytes = max(total_bytes, totals[Counter.MEMORY_BYTES_MAX])
     bytes_max = shared.maxmemory_bytes(config.node.maxmemory_bytes)
     return {
         "used_memory": total_bytes,
