@@ -208,7 +208,8 @@ def _raised_dense(value: bytes, places: list[tuple[int, int]]) -> bytes:
         at, shift = bit >> 3, bit & 7
         pair = i64(packed[at]) | (i64(packed[at + 1]) << 8)
         pair += max(0, i64(count) - ((pair >> shift) & 63)) << shift
-        packed[at], packed[at + 1] = u8(pair & 255), u8(pair >> 8)
+        packed[at] = u8(pair & 255)
+        packed[at + 1] = u8(pair >> 8)
     packed[_HEADER_BYTES - 1] |= _STALE
     packed.truncate(_DENSE_BYTES)
     return packed.getvalue()

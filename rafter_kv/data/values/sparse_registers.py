@@ -69,12 +69,12 @@ class CorruptError(ValueError):
 
 def _size(head: i64) -> i64:
     """Return the length in bytes of a run with this first byte."""
-    return 2 if _XZERO <= head < _VAL else 1
+    return 1 + i64(head >> 6 == _XZERO >> 6)
 
 
 def _value(head: i64) -> i64:
     """Return the value of the registers of a run with this first byte."""
-    return ((head >> 2) & 31) + 1 if head >= _VAL else 0
+    return (((head >> 2) & 31) + 1) * (head >> 7)  # a conditional expression would box it
 
 
 def _span(runs: bytes, at: i64) -> i64:
@@ -171,8 +171,7 @@ class SparseRegisters:
                 return
             value = _value(runs[at])
             is_equal = value > 0 and value == _value(runs[at + 1])
-            span = _span(runs, at) + _span(runs, at + 1) if is_equal else 0
-            if 0 < span <= _VALUES_RUN_MAX:
+            if is_equal and (span := _span(runs, at) + _span(runs, at + 1)) <= _VALUES_RUN_MAX:
                 self._replace(at, 2, _run(value, span))
             else:
                 at += _size(runs[at])
