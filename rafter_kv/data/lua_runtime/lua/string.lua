@@ -5,15 +5,18 @@ local find, match, gmatch, gsub = string.find, string.match, string.gmatch, stri
 local rep, sub, concat, type, floor = string.rep, string.sub, table.concat, type, math.floor
 local check_string, limits = common.check_string, patterns.limits
 local CHUNK_BYTES = 2 ^ 20
+local IS_BYTE = {}
+for code = 0, 255 do IS_BYTE[string.char(code)] = true end
 
 function string.find(...)
     local text, pattern, _, is_plain = ...
     if type(text) == 'string' then
         if not is_plain then
             if #text <= limits[pattern] then return find(...) end
-        elseif type(pattern) == 'string' then
-            local cost = #pattern < 2 and 1 / 16 or 1 + #pattern / 64 -- one byte takes a single memchr
-            if #text * cost <= CHUNK_BYTES then return find(...) end
+        elseif IS_BYTE[pattern] then -- that takes a single memchr
+            if #text <= 16 * CHUNK_BYTES then return find(...) end
+        elseif type(pattern) == 'string' and #text * (1 + #pattern / 64) <= CHUNK_BYTES then
+            return find(...)
         end
     end
     return patterns.find(...)

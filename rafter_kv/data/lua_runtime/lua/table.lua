@@ -5,6 +5,7 @@ local concat, foreach, insert, remove, sort = table.concat, table.foreach, table
 local type, select, tonumber, rawget, rawset, unpack, min = type, select, tonumber, rawget, rawset, unpack, math.min
 local MOVES_MAX = 200000
 local JOINED_MAX = 4096
+local SORTED_MAX = 2048 -- the worst order takes quadratic time
 
 -- Return an optional argument as C reads it, nil if it is no number.
 local function integer(value, default)
@@ -53,11 +54,24 @@ local function is_less(first, second)
     return first < second
 end
 
+-- Return whether all elements are numbers, or all are short strings.
+local function are_quick_to_compare(list)
+    local kind = type(rawget(list, 1))
+    if kind ~= 'number' and kind ~= 'string' or getmetatable(list) ~= nil then return false end
+    for at = 1, #list do
+        local value = list[at]
+        if type(value) ~= kind or kind == 'string' and #value > 64 then return false end
+    end
+    return true
+end
+
 function table.sort(...)
     local list, compare = ...
     if compare ~= nil or type(list) ~= 'table' then return sort(...) end
     -- No string is larger than the heap, which bounds the time of a comparison.
-    if #list * gcinfo() < 2 ^ 14 then return sort(list) end
+    if #list * gcinfo() < 2 ^ 14 or #list <= SORTED_MAX and are_quick_to_compare(list) then
+        return sort(list)
+    end
     return sort(list, is_less)
 end
 
