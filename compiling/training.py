@@ -52,12 +52,18 @@ redis.call('ZADD', KEYS[1], ARGV[1], ARGV[1])
 redis.call('PEXPIRE', KEYS[1], 60000)
 return redis.call('INCR', KEYS[2])
 """
-SCRIPTS = {"JOB": JOB, "LIMITER": LIMITER}
+VIEW = """
+local view = cjson.decode('{"id":7,"name":"a name","tags":["new","paid"],"owner":{"score":1.5}}')
+view.text, view.fields = redis.call('GET', KEYS[1]), redis.call('HGETALL', KEYS[2])
+return {cjson.encode(view), view.fields, redis.call('XRANGE', KEYS[3], '-', '+', 'COUNT', 9)}
+"""
+SCRIPTS = {"JOB": JOB, "LIMITER": LIMITER, "VIEW": VIEW}
 DIGESTS = {
     name: sha1(text.encode(), usedforsecurity=False).hexdigest() for name, text in SCRIPTS.items()
 }
 JOBS = ("EVALSHA JOB 1 {queue} V",)
 LIMITS = ("EVALSHA LIMITER 2 {limit}:K {limit}s:K K 10",)
+VIEWS = ("EVALSHA VIEW 3 string:K hash:N stream:N",)
 _MANY = " ".join(f"member:{number}" for number in range(1200))
 _SCORED = " ".join(f"{number * 7919 % 1200}.25 member:{number}" for number in range(1200))
 _HALF = _MANY[: len(_MANY) // 2]
@@ -99,6 +105,7 @@ PHASES = (
     (MEMBERS, 1, 1, 2),
     (MIXED, 1, 1, 150),
     (MIXED, 16, 2, 25),
+    (VIEWS, 8, 1, 20),
     (JOBS, 8, 1, 30),
     (LIMITS, 32, 1, 15),
 )
