@@ -197,3 +197,16 @@ def test_unsent_replies_of_every_kind_count_as_memory() -> None:
     for reply in (TEXT, Encoded(TEXT), [b"", [TEXT]], paged("", [TEXT])):
         assert held_bytes([reply]) >= len(TEXT)
         assert held_bytes([Encoder.of_array(1, [reply], [2])]) >= len(TEXT)
+
+
+def test_numbers_and_lengths_of_any_number_of_digits_are_written_within_an_array() -> None:
+    for number in (0, 9, 10, 99, 100, 4096, 4097):
+        text = b"x" * number
+        reply = b"*4\r\n:%d\r\n:%d\r\n$%d\r\n%b\r\n*%d\r\n" % (
+            number,
+            -number,
+            number,
+            text,
+            number,
+        )
+        assert encode([number, -number, text, [1] * number], 2) == reply + b":1\r\n" * number
