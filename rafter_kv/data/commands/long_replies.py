@@ -44,7 +44,12 @@ def reply_of_strings(values: list[bytes | None]) -> Result:
 
 def long_reply(value: Collection, mark: str, count: int, values: Iterable[Any]) -> PagedArray:
     """Return a lazy array of about `count` values of a collection."""
-    array = reply_in_parts(mark, paginate(values), [value], value)
+    return paged_reply(value, mark, count, paginate(values))
+
+
+def paged_reply(value: Collection, mark: str, count: int, pages: Iterator[list[Any]]) -> PagedArray:
+    """Like `long_reply`, for values that are in pages already."""
+    array = reply_in_parts(mark, pages, [value], value)
     array.lazy_bytes = array.lazy_bytes * min(count, len(value)) // max(1, len(value))
     return array
 

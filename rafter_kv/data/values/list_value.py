@@ -11,9 +11,10 @@ Chunk boundaries are not replicated state: they may differ between replicas.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence, Sized
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import Incremental, as_list
 from rafter_kv.costs import COMPARED_PER_STEP
 from rafter_kv.data.values import packed_array
 from rafter_kv.data.values.bucket import IN_PLACE_BYTES_MAX, USES_MAX
@@ -36,6 +37,7 @@ from rafter_kv.data.values.packed_array import (
 )
 from rafter_kv.data.values.relocation import Relocation, relocated, relocating_strings
 from rafter_kv.data.values.untracked import untracked
+from rafter_kv.results import PAGE_VALUES, as_pages
 
 
 class PackedChunk:
@@ -364,6 +366,10 @@ class ListValue(Collection):
         self._bytes -= removed * len(value)
         return removed
 
+    def end_count(self, at_left: bool) -> int:
+        """Count the elements of the first or the last chunk, which `cut` removes most cheaply."""
+        return len(self._chunks[0 if at_left else -1])
+
     def range(self, begin: int, end: int) -> list[Any]:
         """Return the elements from `begin` to that before `end`. 0 <= begin < end <= len."""
         number, offset = self._find(begin)
@@ -375,13 +381,18 @@ class ListValue(Collection):
 
     def between(self, begin: int, end: int) -> Iterator[bytes]:
         """Iterate over the same elements. The list must not change meanwhile."""
+        return chain.from_iterable(self.pages(begin, end))
+
+    def pages(self, begin: int, end: int) -> Iterator[list[bytes]]:
+        """Like `between`, in the pages of a reply."""
         number, offset = self._find(begin)
         left = end - begin
         while left:
-            elements = _elements(self._chunks[number])[offset : offset + left]
-            yield from elements
-            left -= len(elements)
-            number, offset = number + 1, 0
+            chunk = self._chunks[number]
+            stop = min(len(chunk), offset + min(left, PAGE_VALUES))
+            yield from pages_in(chunk, offset, stop)
+            left -= stop - offset
+            number, offset = (number, stop) if stop < len(chunk) else (number + 1, 0)
 
     def positions(self, value: bytes, from_left: bool, length_max: int) -> Iterator[list[int]]:
         """Yield for each chunk, from one end on, the indexes of the elements that equal `value`.
@@ -560,6 +571,14 @@ def _between(chunk: Chunk, start: int, stop: int) -> Sequence[bytes]:
     return chunk.between(start, stop) if isinstance(chunk, PackedChunk) else chunk[start:stop]
 
 
+def pages_in(chunk: Chunk, start: int, stop: int) -> Iterable[list[bytes]]:
+    """Return a slice of a chunk as pages of a reply."""
+    if isinstance(chunk, PackedChunk):
+        return as_pages(chunk.between(start, stop), chunk.size_bytes)
+    elements = as_list(chunk[start:stop])
+    return as_pages(elements, _length_of(elements))
+
+
 def _loose_count(chunk: Chunk) -> int:
     return 0 if isinstance(chunk, PackedChunk) else len(chunk)
 
@@ -577,7 +596,7 @@ def _indexes(chunk: Chunk, value: bytes) -> list[int]:
 def _bytes_of(chunks: list[Chunk]) -> int:
     total = 0
     for chunk in chunks:
-        total += chunk.size_bytes if isinstance(chunk, PackedChunk) else sum(map(len, chunk))
+        total += chunk.size_bytes if isinstance(chunk, PackedChunk) else _length_of(as_list(chunk))
     return total
 
 
