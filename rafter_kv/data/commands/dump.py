@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from rafter_core.features import ENTRY_RULES_LEVEL, NEWER_PAYLOADS_LEVEL
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.command_spec import Access, Trait
 from rafter_kv.data.commands.absolute_times import AHEAD, has_field_deadlines, shifted
 from rafter_kv.data.commands.arguments import INTEGER_MAX, parse_integer
@@ -36,6 +36,7 @@ from rafter_kv.data.rdb.payload import (
     load_incrementally,
     load_pairs,
 )
+from rafter_kv.data.rdb.stream_writer import NodeWriter
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import Value as PlainValue
 from rafter_kv.data.rdb.values import before_redis_8
@@ -45,9 +46,10 @@ from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.string_limit import existing_limit, write_limit
 from rafter_kv.data.state.table.hashing import position_of
 from rafter_kv.data.state.unpacked_keys import TINY_BYTES
-from rafter_kv.data.types.streams import plain_parts_of_stream
+from rafter_kv.data.types.streams import plain_metadata
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.document import Document
+from rafter_kv.data.values.entry_chunk import EntryChunk
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.long_string import LONG_BYTES
 from rafter_kv.data.values.packed_array import OF_TABLE, PACKED_BYTES_MAX, as_dense, encode
@@ -100,12 +102,32 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if value is None:
         return None
     if isinstance(value, Stream):
-        return run_inline(dump_stream_incrementally(plain_parts_of_stream(value)))
+        return run_inline(_dumped_stream(value))
     if arguments[0] == EXACT_DUMP and isinstance(value, SortedSet) and value.is_converted:
         return _CONVERTED + dump(plain_value(value))
     return (
         of_live_fields(value, now_ms, _dumped) if isinstance(value, HashValue) else _dumped(value)
     )
+
+
+def _dumped_stream(stream: Stream) -> Incremental[Result]:
+    writer, cost = NodeWriter(), 0
+    for chunk in stream.entries.chunks:
+        size = len(chunk) if chunk.size_bytes <= _PART_BYTES else 1
+        for begin in range(0, len(chunk), size):
+            cost += _add_entries(writer, chunk, begin, begin + size)
+            if cost >= STEPS_PER_SLICE:
+                yield cost
+                cost = 0
+    return (yield from dump_stream_incrementally(plain_metadata(stream), writer))
+
+
+def _add_entries(writer: NodeWriter, chunk: EntryChunk, begin: int, end: int) -> int:
+    """Hand some entries of a chunk to a writer, and return the cost."""
+    fields, cost = chunk.fields_between(begin, end), 0
+    for at, key in enumerate(chunk.keys_between(begin, end)):
+        cost += writer.add(chunk.ms_of(key), chunk.sequence_of(key), fields[at])
+    return cost
 
 
 def _dumped(value: Value) -> Result:

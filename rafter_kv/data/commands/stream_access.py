@@ -1,22 +1,29 @@
 """Key access and reply helpers for the stream commands."""
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Any
 
 from rafter_core.features import GROUP_LAG_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.commands.arguments import INTEGER_MAX
-from rafter_kv.data.commands.long_replies import is_long, long_reply
-from rafter_kv.data.commands.stream_ids import id_text
+from rafter_kv.data.commands.long_replies import is_long, paged_reply
+from rafter_kv.data.commands.stream_ids import halves_text, id_text
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.consumer_group import Consumer, ConsumerGroup
-from rafter_kv.data.values.entry_table import Entries, EntryTable
+from rafter_kv.data.values.entry_table import EntryTable, Span, count_in
 from rafter_kv.data.values.id_table import ID_MAX, IdTable
 from rafter_kv.data.values.stream import Stream
-from rafter_kv.results import PAGE_VALUES, WRONG_TYPE, CommandError, Result, printable
+from rafter_kv.results import (
+    PAGE_BYTES,
+    PAGE_VALUES,
+    WRONG_TYPE,
+    CommandError,
+    Result,
+    as_pages,
+    printable,
+)
 
 
 def _as_stream(value: Value | None) -> Stream | None:
@@ -80,10 +87,17 @@ def entry_reply(entry_id: int, fields: list[bytes]) -> list[Any]:
     return [id_text(entry_id), fields]
 
 
-def entry_replies(entries: Entries) -> list[Result]:
-    """Format the result of `EntryTable.between` as a reply."""
-    ids, fields = entries
-    return [entry_reply(ids[at], fields[at]) for at in range(len(ids))]
+def entry_replies(spans: list[Span], is_backwards: bool = False) -> list[Result]:
+    """Like `entry_reply`, for the result of `EntryTable.spans` or `spans_backwards`."""
+    replies: list[Result] = []
+    for chunk, begin, end in spans:
+        keys = chunk.keys_between(begin, end)
+        fields: list[Any] = chunk.fields_between(begin, end)
+        for step in range(end - begin):
+            at = end - begin - 1 - step if is_backwards else step
+            key = keys[at]
+            replies.append([halves_text(chunk.ms_of(key), chunk.sequence_of(key)), fields[at]])
+    return replies
 
 
 def range_reply(
@@ -94,15 +108,12 @@ def range_reply(
     A long array is read from the stream as it is now.
     """
     entries = stream.entries
-    found = entries.count_between(first, last, min(count or PAGE_VALUES + 1, PAGE_VALUES + 1))
-    if not found:
-        return []
+    spans = _spans(entries, first, last, min(count or ID_MAX, PAGE_VALUES + 1), is_backwards)
+    found = count_in(spans)
     if found <= PAGE_VALUES and not is_long(stream, found):
-        if is_backwards:
-            return entry_replies(entries.between_backwards(first, last, found))
-        return entry_replies(entries.between(first, last, found))
-    every = _all_between(entries, first, last, is_backwards)
-    return long_reply(stream, "", count or len(stream), islice(every, count) if count else every)
+        return entry_replies(spans, is_backwards)
+    count = count or len(stream)
+    return paged_reply(stream, "", count, _range_pages(entries, first, last, count, is_backwards))
 
 
 def pages(
@@ -122,19 +133,28 @@ def pages(
         yield page
 
 
-def _all_between(
-    entries: EntryTable, first: int, last: int, is_backwards: bool
-) -> Iterator[Result]:
-    """Yield the replies for all entries from one ID to another, a page at a time."""
-    while True:
-        if is_backwards:
-            ids, values = entries.between_backwards(first, last, CHANGES_PER_PAGE)
-        else:
-            ids, values = entries.between(first, last, CHANGES_PER_PAGE)
-        yield from entry_replies((ids, values))
-        if len(ids) < CHANGES_PER_PAGE:
+def _spans(
+    entries: EntryTable, first: int, last: int, count: int, is_backwards: bool
+) -> list[Span]:
+    if is_backwards:
+        return entries.spans_backwards(first, last, count)
+    return entries.spans(first, last, count)
+
+
+def _range_pages(
+    entries: EntryTable, first: int, last: int, count: int, is_backwards: bool
+) -> Iterator[list[Any]]:
+    """Yield the pages of `range_reply`. Few entries are read at a time if they may be large."""
+    size = PAGE_VALUES // 2 if entries.chunk_bytes_max <= PAGE_BYTES // 4 else CHANGES_PER_PAGE
+    while count:
+        spans = _spans(entries, first, last, min(count, size), is_backwards)
+        if not spans:
             return
+        size_bytes = sum([span[0].size_bytes for span in spans])
+        yield from as_pages(entry_replies(spans, is_backwards), size_bytes)
+        count -= count_in(spans)
+        chunk, begin, end = spans[-1]
         if is_backwards:
-            last = ids[-1] - 1
+            last = chunk.id_at(begin) - 1
         else:
-            first = ids[-1] + 1
+            first = chunk.id_at(end - 1) + 1

@@ -1,15 +1,17 @@
 """The commands on consumer groups: XGROUP, XACK, XNACK, XPENDING, XCLAIM, XAUTOCLAIM."""
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 from rafter_core.features import STREAM_OPTIONS_LEVEL
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE
 from rafter_kv.data.command_spec import Access, Division, Trait
 from rafter_kv.data.commands.absolute_times import shift_options
 from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer
 from rafter_kv.data.commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
+from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.commands.stream_access import (
     counts_missed,
     entry_reply,
@@ -35,14 +37,17 @@ from rafter_kv.data.values.stream import Stream
 from rafter_kv.results import (
     NO_ARRAY,
     OK,
+    PAGE_VALUES,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
     PagedArray,
     Result,
     array_of,
+    as_pages,
     printable,
     unfit_subcommand,
+    word_at,
 )
 
 _KEY_NEEDED: Final = (
@@ -53,7 +58,6 @@ _CLAIMED_DEFAULT: Final = 100
 _LOOKED_AT: Final = 10
 """Pending entries that XAUTOCLAIM examines per entry that it may claim."""
 _SHARED_BYTES_MIN: Final = 256
-_SCANNED_PER_STEP: Final = 8
 _COUNT_MAX: Final = INTEGER_MAX // 16
 _COUNT_TOO_LOW: Final = "-ERR COUNT must be > 0"
 _NO_IDS: Final = "-ERR numids must be a positive integer"
@@ -203,8 +207,9 @@ def xack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     group = None if stream is None else stream.own_group(arguments[2])
     if stream is None or group is None:
         return 0
-    ids = [parse_id(text) for text in arguments[3:]]
-    count = sum([group.acknowledge(entry_id) for entry_id in ids])
+    count = 0
+    for entry_id in [parse_id(word_at(arguments, at)) for at in range(3, len(arguments))]:
+        count += group.acknowledge(entry_id)
     if count:
         stream.settle(group)
         keyspace.changed(arguments[1], stream)
@@ -299,7 +304,7 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
         first, last = parse_interval(arguments[at], arguments[at + 1])
     stream = read_stream(keyspace, arguments[1], now_ms)
     group = None if stream is None else stream.group(arguments[2])
-    if group is None:
+    if stream is None or group is None:
         return no_group(arguments[1], arguments[2])
     if words == 3:
         return _sum_up(group)
@@ -309,16 +314,25 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
         if consumer is None:
             return []
         pending_ids = consumer.pending
-    return (yield from _list_pending(pending_ids, first, last, count, idle_ms, now_ms))
-
-
-def _list_pending(
-    pending_ids: IdTable, first: int, last: int, count: int, idle_ms: int, now_ms: int
-) -> Incremental[Result]:
+    pages = _pending_pages(pending_ids, first, last, count, idle_ms, now_ms)
+    if min(count, len(pending_ids)) > PAGE_VALUES:
+        return reply_in_parts("", pages, [stream])
     replies = PagedArray()
-    left, page_size = count, min(count, CHANGES_PER_PAGE)
-    while left:
-        ids, values = pending_ids.between(first, last, page_size)
+    for page in pages:
+        replies.add_page(page)
+        yield STEPS_PER_SLICE
+    return replies.result()
+
+
+def _pending_pages(
+    pending_ids: IdTable, first: int, last: int, count: int, idle_ms: int, now_ms: int
+) -> Iterator[list[Any]]:
+    """Yield the replies for up to `count` entries. A page is empty if none of its part is idle."""
+    size = min(count, PAGE_VALUES // 2)
+    while count:
+        ids, values = pending_ids.between(first, last, size)
+        replies: list[Any] = []
+        size_bytes = 0
         for index in range(len(ids)):
             pending: Pending = values[index]
             name, elapsed_ms = pending[0], now_ms - pending[1]
@@ -326,18 +340,15 @@ def _list_pending(
                 replies.append([id_text(ids[index]), b"", -1, pending[2]])
             elif not idle_ms or elapsed_ms >= idle_ms:
                 replies.append([id_text(ids[index]), name, max(0, elapsed_ms), pending[2]])
-            else:
-                continue
-            left -= 1
-            if not left:
+                size_bytes += len(name)
+            if len(replies) == count:
                 break
-        if not left or len(ids) < page_size:
-            break
-        first = ids[-1] + 1
-        yield CHANGE_COST * (count - left) + len(ids) // _SCANNED_PER_STEP
+        count -= len(replies)
+        yield from as_pages(replies, size_bytes) if replies else [replies]
+        if len(ids) < size:
+            return
         # Entries below the idle time are skipped, so the number to scan is unknown.
-        count, page_size = left, min(4 * page_size, 4 * CHANGES_PER_PAGE)
-    return replies.result()
+        first, size = ids[-1] + 1, min(4 * size, PAGE_VALUES // 2)
 
 
 def _sum_up(group: ConsumerGroup) -> Result:

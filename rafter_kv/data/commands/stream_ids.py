@@ -3,7 +3,9 @@
 import re
 from typing import Final
 
-from rafter_kv.data.commands.arguments import integer_text, parse_integer
+from mypy_extensions import i64
+
+from rafter_kv.data.commands.arguments import integer_text
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX
 from rafter_kv.results import CommandError
 
@@ -11,6 +13,9 @@ INVALID_ID: Final = "-ERR Invalid stream ID specified as stream command argument
 
 _NUMBER: Final = re.compile(rb"[ \t-\r]*\+?[0-9]+")
 _LENGTH_MAX: Final = 127
+_NATIVE_DIGITS_MAX: Final = 18
+_DASH: Final = 45
+_ZERO: Final = 48
 
 
 def id_text(entry_id: int) -> bytes:
@@ -29,9 +34,11 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> int:
     Raises CommandError for anything else.
     """
     if len(text) <= _LENGTH_MAX:
-        ms_text, dash, sequence_text = text.partition(b"-")
-        ms = _parse_word(ms_text)
-        sequence = _parse_word(sequence_text) if dash else missing_sequence
+        dash: i64 = 0
+        while dash < len(text) and text[dash] != _DASH:
+            dash += 1
+        ms = _parse_word(text, 0, dash)
+        sequence = _parse_word(text, dash + 1, len(text)) if dash < len(text) else missing_sequence
         if ms >= 0 and sequence >= 0:
             return (ms << SEQUENCE_BITS) | sequence
     raise CommandError(INVALID_ID)
@@ -74,11 +81,18 @@ def _is_open(text: bytes) -> bool:
     return len(text) > 1 and text.startswith(b"(")
 
 
-def _parse_word(text: bytes) -> int:
-    """Parse an unsigned 64-bit integer, or return -1. Like C, accept spaces and a plus sign."""
-    number = parse_integer(text)  # the usual spelling, in native arithmetic
-    if number is not None:
-        return max(number, -1)
+def _parse_word(whole: bytes, begin: i64, end: i64) -> int:
+    """Parse a slice as an unsigned 64-bit integer, or return -1.
+
+    Like C, accept spaces and a plus sign.
+    """
+    number: i64 = 0
+    at = begin
+    while at < min(end, begin + _NATIVE_DIGITS_MAX) and _ZERO <= whole[at] <= _ZERO + 9:
+        number, at = 10 * number + whole[at] - _ZERO, at + 1
+    if begin < at == end:  # the usual spelling, in native arithmetic
+        return number
+    text = whole[begin:end]
     if not text.isdigit() and not _NUMBER.fullmatch(text):
         return -1
     value = int(text)

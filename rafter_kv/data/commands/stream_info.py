@@ -92,8 +92,8 @@ def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incre
         ]
         found = range_reply(stream, 0, ID_MAX, count)
         return _list([*result, b"entries", found, b"groups", _list(["", *groups])])
-    first = entry_replies(entries.between(0, ID_MAX, 1)) or [None]
-    last = entry_replies(entries.between_backwards(0, ID_MAX, 1)) or [None]
+    first = entry_replies(entries.spans(0, ID_MAX, 1)) or [None]
+    last = entry_replies(entries.spans_backwards(0, ID_MAX, 1)) or [None]
     return [
         *result,
         b"groups", len(stream.groups), b"first-entry", first[0], b"last-entry", last[0]

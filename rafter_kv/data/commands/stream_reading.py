@@ -317,11 +317,10 @@ def _read_new(
     count = request.count and request.count - replies.count
     is_counting_missed = counts_missed(keyspace)
     for ids, values in pages(stream.entries, group.last_id + 1, count):
+        stream.advance(group, ids, is_counting_missed)
+        if not request.is_noack:
+            group.deliver_all(ids, request.consumer, now_ms, 1)
         for at, entry_id in enumerate(ids):
-            group.read_count = stream.count_read(group, entry_id, is_counting_missed)
-            group.last_id = entry_id
-            if not request.is_noack:
-                group.deliver(entry_id, request.consumer, now_ms, 1)
             reply = entry_reply(entry_id, values[at])
             if request.claim_ms >= 0:
                 reply += (0, 0)

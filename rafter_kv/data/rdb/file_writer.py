@@ -15,7 +15,7 @@ from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head
 from rafter_kv.data.rdb.primitives import read_length, write_length
 from rafter_kv.data.rdb.source import Source
 from rafter_kv.data.rdb.spool import Spool, spooled
-from rafter_kv.data.rdb.stream_writer import write_stream
+from rafter_kv.data.rdb.stream_writer import NodeWriter, write_stream
 from rafter_kv.data.rdb.types import REDIS_7_0, VALKEY_9, Record, ValueType
 from rafter_kv.data.rdb.values import (
     BloomData,
@@ -111,7 +111,7 @@ class RdbWriter:
             self._put(chunk)
 
     def _add_stream(self, key: bytes, parts: Iterator[StreamData], spool: Spool) -> None:
-        kind, (count, *rest) = finish(write_stream(parts, spool.append))
+        kind, (count, *rest) = finish(write_stream(parts, NodeWriter(spool.append)))
         self._begin(kind, key, count)
         for chunk in chain(spool, rest):
             self._put(chunk)

@@ -16,7 +16,7 @@ from rafter_kv.data.rdb.modules import DOCUMENT_END, document_head, module_type_
 from rafter_kv.data.rdb.packed import unpack_listpack
 from rafter_kv.data.rdb.primitives import read_count, read_string, write_length
 from rafter_kv.data.rdb.source import Source
-from rafter_kv.data.rdb.stream_writer import write_stream
+from rafter_kv.data.rdb.stream_writer import NodeWriter, write_stream
 from rafter_kv.data.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
 from rafter_kv.data.rdb.value_reader import check_dialect, read_value, unread_kind
 from rafter_kv.data.rdb.values import BloomData, HashData, JsonData, StreamData, Value
@@ -127,9 +127,11 @@ def dump_incrementally(
     return (yield from joining(chunks))
 
 
-def dump_stream_incrementally(parts: Iterator[StreamData]) -> Incremental[bytes]:
+def dump_stream_incrementally(
+    parts: Iterator[StreamData], writer: NodeWriter
+) -> Incremental[bytes]:
     """Like `dump`, for a stream in parts: see `write_stream`."""
-    kind, chunks = yield from write_stream(parts)
+    kind, chunks = yield from write_stream(parts, writer)
     chunks.insert(0, bytes((kind,)))
     chunks.append(_VERSIONS[kind].to_bytes(2, "little"))
     checksum = 0

@@ -14,7 +14,7 @@ from rafter_kv.costs import CHANGE_COST, pages_of
 from rafter_kv.data.rdb.errors import RdbError
 from rafter_kv.data.rdb.spool import spooled
 from rafter_kv.data.rdb.stream_reader import read_stream
-from rafter_kv.data.rdb.stream_writer import write_stream
+from rafter_kv.data.rdb.stream_writer import NodeWriter, write_stream
 from rafter_kv.data.rdb.types import ValueType
 from rafter_kv.data.rdb.values import (
     ID_ZERO,
@@ -47,6 +47,11 @@ def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
     """
     for entries in pages_of(stream.entries.items()):
         yield StreamData([new_tuple(StreamEntry, (_plain_id(at), each)) for at, each in entries])
+    yield from plain_metadata(stream)
+
+
+def plain_metadata(stream: Stream) -> Iterator[StreamData]:
+    """Like `plain_parts_of_stream`, without the entries."""
     whole = StreamData(
         entries=[],
         last_id=_plain_id(stream.last_id),
@@ -276,7 +281,8 @@ STREAM: Final[DataType[Stream, StreamData]] = DataType(
     plain=StreamData, whole=plain_stream, parts=plain_parts_of_stream, build=keep_stream,
     rdb_types=(ValueType.STREAM, ValueType.STREAM_2, ValueType.STREAM_3, ValueType.STREAM_4,
                ValueType.STREAM_5),
-    dump=lambda stream: finish(write_stream(iter([stream]))),  # parts need `write_stream` itself
+    # Parts need `write_stream` itself.
+    dump=lambda stream: finish(write_stream(iter([stream]), NodeWriter())),
     load=read_stream,
     rebuild=_rebuild, length_command=b"XLEN", length=lambda part: len(part.entries),
     strings=lambda part: chain.from_iterable(entry.fields for entry in part.entries),

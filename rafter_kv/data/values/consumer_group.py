@@ -170,14 +170,19 @@ class ConsumerGroup:
 
     def deliver(self, entry_id: int, name: bytes, time_ms: int, deliveries: int) -> None:
         """Assign a pending entry to an existing consumer, replacing any earlier owner."""
+        self.deliver_all([entry_id], name, time_ms, deliveries)
+
+    def deliver_all(self, ids: list[int], name: bytes, time_ms: int, deliveries: int) -> None:
+        """Like `deliver`, for several entries."""
         consumer = self.own_consumer(name)
         assert consumer is not None, "a pending entry needs a consumer"
         pending: Any = (consumer.name, time_ms, deliveries)
         if pending == self._last:
             pending = self._last
         self._last = pending
-        self._set(entry_id, pending)
-        consumer.pending.put(entry_id, pending)
+        for entry_id in ids:
+            self._set(entry_id, pending)
+            consumer.pending.put(entry_id, pending)
 
     def release(self, entry_id: int, deliveries: int, number: int = 0) -> None:
         """Make an entry pending without a consumer, by default after all such entries."""

@@ -15,6 +15,16 @@ from rafter_kv.data.values.relocation import Relocation, fill_free_lists, reloca
 
 Entries: TypeAlias = tuple[list[int], list[list[bytes]]]
 """IDs, and for each the names and values of its entry in turn."""
+Span: TypeAlias = tuple[EntryChunk, int, int]
+"""The entries of a chunk from one index up to another."""
+
+
+def count_in(spans: list[Span]) -> int:
+    """Count the entries of some spans."""
+    count = 0
+    for _, begin, end in spans:
+        count += end - begin
+    return count
 
 
 class EntryTable:
@@ -77,51 +87,46 @@ class EntryTable:
         """Return the entries from `first` to `last`: `count` of them, 0 for all."""
         ids: list[int] = []
         fields: list[list[bytes]] = []
-        if first > last or first > self.last_id:
-            return ids, fields
-        for number in range(self._number_of(first), len(self.chunks)):
-            chunk = self.chunks[number]
-            for at in range(chunk.index_of(first), len(chunk)):
-                entry_id = chunk.id_at(at)
-                if entry_id > last:
-                    return ids, fields
-                ids.append(entry_id)
-                fields.append(chunk.fields_at(at))
-                if len(ids) == count:
-                    return ids, fields
+        for chunk, begin, end in self.spans(first, last, count):
+            ids += [chunk.id_of(key) for key in chunk.keys_between(begin, end)]
+            fields += chunk.fields_between(begin, end)
         return ids, fields
 
-    def between_backwards(self, first: int, last: int, count: int = 0) -> Entries:
-        """Like `between`, in reverse order."""
-        ids: list[int] = []
-        fields: list[list[bytes]] = []
+    def spans(self, first: int, last: int, count: int) -> list[Span]:
+        """Return where the entries of `between` are, without reading them."""
+        spans: list[Span] = []
+        if first > last or first > self.last_id:
+            return spans
+        left, is_to_end = count or self._count, last >= self.last_id
+        for number in range(self._number_of(first), len(self.chunks)):
+            chunk, size = self.chunks[number], len(self.chunks[number])
+            begin = 0 if spans else chunk.index_of(first)
+            end = min(size if is_to_end else chunk.index_of(last + 1), begin + left)
+            if begin < end:
+                spans.append((chunk, begin, end))
+                left -= end - begin
+            if end < size or not left:
+                break
+        return spans
+
+    def spans_backwards(self, first: int, last: int, count: int) -> list[Span]:
+        """Like `spans`, for the highest IDs, and in reverse order."""
+        spans: list[Span] = []
+        left = count or self._count
         for number in range(bisect_right(self._bases, last) - 1, -1, -1):
             chunk = self.chunks[number]
-            end = len(chunk) if ids or last >= self.last_id else chunk.index_of(last + 1)
-            for at in range(end - 1, -1, -1):
-                entry_id = chunk.id_at(at)
-                if entry_id < first:
-                    return ids, fields
-                ids.append(entry_id)
-                fields.append(chunk.fields_at(at))
-                if len(ids) == count:
-                    return ids, fields
-        return ids, fields
+            end = len(chunk) if spans or last >= self.last_id else chunk.index_of(last + 1)
+            begin = max(chunk.index_of(first), end - left)
+            if begin < end:
+                spans.append((chunk, begin, end))
+                left -= end - begin
+            if begin or not left:
+                break
+        return spans
 
     def count_between(self, first: int, last: int, count_max: int) -> int:
         """Count the entries from `first` to `last`, up to a limit."""
-        if first > last or first > self.last_id or not self._count:
-            return 0
-        number = self._number_of(first)
-        count = -self.chunks[number].index_of(first)
-        while count < count_max:
-            chunk = self.chunks[number]
-            number += 1
-            if number == len(self.chunks) or self._bases[number] > last:
-                count += len(chunk) if last >= self.last_id else chunk.index_of(last + 1)
-                break
-            count += len(chunk)
-        return min(count, count_max)
+        return count_in(self.spans(first, last, count_max)) if count_max > 0 else 0
 
     def next_chunk(self, first: int) -> EntryChunk | None:
         """Return the chunk with the first entry that is not below an ID."""

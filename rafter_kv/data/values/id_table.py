@@ -146,11 +146,14 @@ class IdTable:
         """Remove an ID and return its value, None if it was not there."""
         if not self._count:
             return None
-        number = bisect_right(self._bases, entry_id)
-        ids = self.chunks[number].ids
-        at = bisect_left(ids, entry_id)
-        if at == len(ids) or ids[at] != entry_id:
-            return None
+        number = at = 0
+        ids = self.chunks[0].ids
+        if ids[0] != entry_id:  # entries are mostly acknowledged in their order
+            number = bisect_right(self._bases, entry_id)
+            ids = self.chunks[number].ids
+            at = bisect_left(ids, entry_id)
+            if at == len(ids) or ids[at] != entry_id:
+                return None
         self._count -= 1
         if len(ids) == 1:
             if self._bases:

@@ -245,25 +245,28 @@ class Stream(Collection):
             return UNKNOWN
         return self.added_count - count + (entry_id == first_id)
 
-    def count_read(self, group: ConsumerGroup, entry_id: int, counts_missed: bool) -> int:
-        """Return the `read_count` of a group once it has read its next entry.
+    def advance(self, group: ConsumerGroup, ids: list[int], counts_missed: bool) -> None:
+        """Set `last_id` and `read_count` of a group that has read its next entries.
 
         Without `counts_missed`, as below feature level 5, it overlooks entries that were removed
         before the group read them. With it, the last entry also corrects such a count.
         """
-        if not counts_missed:
-            is_next = not self.has_deleted_from(entry_id)
-        elif entry_id == self.last_id and self.added_count > len(self.entries):
-            is_next = False
-        else:
-            last_id = group.last_id
-            is_next = last_id >= self.entries.first_id and not self.has_deleted_from(last_id)
-        if is_next and group.read_count != UNKNOWN:
-            return group.read_count + 1
-        return self.count_until(entry_id) if self.added_count else group.read_count
+        first_id, has_removed = self.entries.first_id, self.added_count > len(self.entries)
+        for entry_id in ids:
+            if not counts_missed:
+                is_next = not self.has_deleted_from(entry_id)
+            elif has_removed and entry_id == self.last_id:
+                is_next = False
+            else:
+                is_next = group.last_id >= first_id and not self.has_deleted_from(group.last_id)
+            if is_next and group.read_count != UNKNOWN:
+                group.read_count += 1
+            elif self.added_count:
+                group.read_count = self.count_until(entry_id)
+            group.last_id = entry_id
 
     def lag_of(self, group: ConsumerGroup, counts_missed: bool) -> int | None:
-        """Return how many entries a group has yet to read, None if unknown. See `count_read`."""
+        """Return how many entries a group has yet to read, None if unknown. See `advance`."""
         if not self.added_count:
             return 0
         if counts_missed:

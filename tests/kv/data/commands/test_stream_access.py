@@ -38,4 +38,4 @@ def test_an_error_names_the_key_and_the_group_that_is_not_there(key: bytes, grou
 def test_entries_are_shown_with_their_fields() -> None:
     stream = read_stream(with_stream(), b"s", 0)
     assert stream is not None
-    assert entry_replies(stream.entries.between(0, 1 << 100)) == [[b"5-1", [b"f", b"v"]]]
+    assert entry_replies(stream.entries.spans(0, 1 << 100, 0)) == [[b"5-1", [b"f", b"v"]]]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from rafter_core.slices import finish
 from rafter_kv.data.rdb.payload import dump, dump_stream_incrementally, load
+from rafter_kv.data.rdb.stream_writer import NodeWriter
 from rafter_kv.data.rdb.values import Consumer, ConsumerGroup, PendingEntry, StreamData, StreamEntry
 
 ENTRIES = [StreamEntry((at, 0), [b"field", b"%d" % at * (at % 90)]) for at in range(1, 1000)]
@@ -17,11 +18,11 @@ def test_parts_are_written_as_the_whole_would_be() -> None:
         whole = StreamData(ENTRIES, (999, 0), (0, 0), added, groups)
         last = StreamData(ENTRIES[900:], (999, 0), (0, 0), added, groups)
         parts = [StreamData(ENTRIES[:7]), StreamData(ENTRIES[7:900]), last]
-        payload = finish(dump_stream_incrementally(iter(parts)))
+        payload = finish(dump_stream_incrementally(iter(parts), NodeWriter()))
         assert payload == dump(whole)
         assert load(payload) == whole
 
 
 def test_a_stream_without_entries_is_written() -> None:
     empty = StreamData([], (5, 1), (5, 1), 3)
-    assert load(finish(dump_stream_incrementally(iter([empty])))) == empty
+    assert load(finish(dump_stream_incrementally(iter([empty]), NodeWriter()))) == empty

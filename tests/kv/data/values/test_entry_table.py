@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_kv.data.commands.stream_access import entry_replies, entry_reply
 from rafter_kv.data.values.entry_chunk import CHUNK_ENTRIES_MAX, pack_fields
 from rafter_kv.data.values.entry_table import EntryTable
 from rafter_kv.data.values.id_table import ID_MAX, SEQUENCE_BITS, split_id
@@ -31,8 +32,11 @@ def check(table: EntryTable, model: dict[int, list[bytes]], random: Random) -> N
         expected = [entry_id for entry_id in ids if first <= entry_id <= last]
         assert (table.get(first), table.has(first)) == (model.get(first), first in model)
         assert table.count_between(first, last, count) == len(expected[:count])
-        for find, order in ((table.between, expected), (table.between_backwards, expected[::-1])):
-            assert find(first, last, count) == (order[:count], [model[at] for at in order[:count]])
+        order = expected[:count]
+        assert table.between(first, last, count) == (order, [model[at] for at in order])
+        for find, order in ((table.spans, expected), (table.spans_backwards, expected[::-1])):
+            replies = entry_replies(find(first, last, count), find == table.spans_backwards)
+            assert replies == [entry_reply(at, model[at]) for at in order[:count]]
 
 
 @pytest.mark.parametrize(
