@@ -7,7 +7,6 @@ same order.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
 from typing import Final
 
 from rafter_kv.data.algorithms.geohash import (
@@ -31,6 +30,7 @@ _SURELY_MORE: Final = 1.000001
 """An approximate distance of this many times the limit exceeds the limit on every machine."""
 _SMALL_DEGREES: Final = 10.0
 """Up to this angle, an arc of a parallel is under 1 % longer than the distance of its ends."""
+_asin: Final = math.asin
 _QUICK: Final = QUICK
 """Compiled code looks an imported name up at each use, but not a constant."""
 
@@ -47,7 +47,8 @@ def distance(one: Place, other: Place, functions: Trigonometry) -> float:
     along = _sin(functions, (high - low) / 2)
     chord = along * along + _cos(functions, low) * _cos(functions, high) * across * across
     # Rounding can make it more than 1 for opposite points.
-    return 2.0 * EARTH_RADIUS * functions.asin(math.sqrt(min(chord, 1.0)))
+    sine = math.sqrt(chord) if chord < 1.0 else 1.0
+    return 2.0 * EARTH_RADIUS * (_asin(sine) if functions is _QUICK else functions.asin(sine))
 
 
 def _sin(functions: Trigonometry, angle: float) -> float:
@@ -108,8 +109,8 @@ class Shape:
         """Return how far a point is from the centre, None if it is not in the shape."""
         raise NotImplementedError
 
-    def cells(self) -> Iterator[Cell]:
-        """Yield each grid cell that covers the shape once, starting with the central one."""
+    def cells(self) -> list[Cell]:
+        """Return each grid cell that covers the shape once, starting with the central one."""
         steps = self._steps()
         own = cell_at(self.center, steps)
         # Four cells are all there are: whatever the bounds, none is left out.
@@ -117,8 +118,7 @@ class Shape:
         if bounds is not None and not _is_covered(bounds, own):
             steps -= 1
             own = cell_at(self.center, steps)
-        box = own.box()
-        yield own
+        box, cells = own.box(), [own]
         # On a coarse grid, the western and eastern neighbours coincide.
         last = (-1, -1)
         for east, north in _AROUND:
@@ -126,8 +126,9 @@ class Shape:
                 continue
             cell = own.neighbor(east, north)
             if (cell.longitude, cell.latitude) != last:
-                yield cell
+                cells.append(cell)
             last = cell.longitude, cell.latitude
+        return cells
 
     def _bounds(self) -> Box:
         """Return the box around the shape, which may reach beyond the map."""

@@ -4,7 +4,7 @@ Latitude and longitude are divided into 2**26 steps each, and their bits interle
 are near each other often have similar scores, and a square of the map is a range of scores.
 """
 
-from typing import Final
+from typing import Final, final
 
 from mypy_extensions import i64
 
@@ -16,10 +16,12 @@ STEPS_MAX: Final = 26
 
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _TEXT_DIGITS: Final = 10
-_STEPS: Final = 2.0**STEPS_MAX
-_MASK: Final = (1 << 64) - 1
+_STEP: Final = 1.0 / (1 << STEPS_MAX)
+_SIGN: Final = 9223372036854775808.0
+"""2**63."""
 
 
+@final
 class Place:
     """A point, in degrees."""
 
@@ -30,6 +32,7 @@ class Place:
         self.latitude = latitude
 
 
+@final
 class Box:
     """A part of the map between two corners."""
 
@@ -40,6 +43,7 @@ class Box:
         self.high = high
 
 
+@final
 class Cell:
     """One of 2**steps * 2**steps equal squares of the map."""
 
@@ -69,10 +73,10 @@ class Cell:
         return bits << shift, (bits + 1) << shift
 
     def _corner(self, offset: int) -> Place:
-        size = 1 << self.steps
+        size = float(1 << self.steps)
         return Place(
-            -LONGITUDE_MAX + (self.longitude + offset) / size * (2 * LONGITUDE_MAX),
-            -LATITUDE_MAX + (self.latitude + offset) / size * (2 * LATITUDE_MAX),
+            -LONGITUDE_MAX + float(self.longitude + offset) / size * (2 * LONGITUDE_MAX),
+            -LATITUDE_MAX + float(self.latitude + offset) / size * (2 * LATITUDE_MAX),
         )
 
 
@@ -106,8 +110,6 @@ def score_of(place: Place) -> float:
 def place_of(score: float) -> Place:
     """Return the centre of a score's cell. Every score is valid."""
     bits = _bits(score)
-    if bits >> 63:
-        bits -= 1 << 64  # the same bits in a signed integer
     return Place(
         _middle(_even_bits(bits >> 1), LONGITUDE_MAX), _middle(_even_bits(bits), LATITUDE_MAX)
     )
@@ -144,18 +146,21 @@ def _spread(bits: i64) -> i64:
     return (bits | (bits << 1)) & 0x5555555555555555
 
 
-def _bits(score: float) -> int:
-    """Convert a score to an unsigned 64-bit integer as x86 does, even where C is undefined."""
-    if 0.0 <= score < 2.0**64:
-        return int(score)
-    if -(2.0**63) <= score < 0.0:
-        return int(score) & _MASK
-    return 0 if score > 0 else 1 << 63
+def _bits(score: float) -> i64:
+    """Convert a score to an unsigned 64-bit integer as x86 does, even where C is undefined.
+
+    Returns the same bits in a signed integer.
+    """
+    if -_SIGN <= score < _SIGN:
+        return i64(score)
+    if _SIGN <= score < 2 * _SIGN:
+        return i64(score - 2 * _SIGN)
+    return 0 if score > 0 else i64(-_SIGN)
 
 
-def _middle(step: int, limit: float) -> float:
+def _middle(step: i64, limit: float) -> float:
     """Return the middle of one of the smallest steps from -limit to limit, as `Cell.box` has it."""
-    low = float(step) / _STEPS * (2 * limit) - limit
-    high = float(step + 1) / _STEPS * (2 * limit) - limit
+    low = float(step) * _STEP * (2 * limit) - limit
+    high = float(step + 1) * _STEP * (2 * limit) - limit
     middle = (low + high) / 2
     return middle if middle < limit else limit  # noqa: FURB136 - searches spend their time here

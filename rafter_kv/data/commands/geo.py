@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import chain
-from operator import itemgetter
-from typing import Any, Final
+from typing import Any, Final, cast
 
-from rafter_core.slices import STEPS_PER_SLICE, Incremental, freeing
-from rafter_kv.costs import CHANGES_PER_PAGE, COMPARED_PER_STEP, PICK_COST, pages_of
+from librt.vecs import append, vec
+
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, as_list, freeing
+from rafter_kv.costs import CHANGES_PER_PAGE, COMPARED_PER_STEP, INLINE_BUDGET, PICK_COST
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.data.algorithms.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
 from rafter_kv.data.algorithms.geohash import (
@@ -23,7 +23,7 @@ from rafter_kv.data.algorithms.geohash import (
 )
 from rafter_kv.data.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
 from rafter_kv.data.command_spec import Access, Division, Trait
-from rafter_kv.data.commands.arguments import option_count, require_integer
+from rafter_kv.data.commands.arguments import integer_text, option_count, require_integer
 from rafter_kv.data.commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data.commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data.commands.sorted_set_keys import gather, read_sorted_set, store
@@ -48,7 +48,7 @@ from rafter_kv.results import (
 
 _METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 """Unit -> its length."""
-_MEMBER: Final = itemgetter(1)
+_TWO_DIGITS: Final = [b"%02d" % number for number in range(100)]
 _PER_MEMBER: Final = "O(N) where N is the number of members given."
 _PER_FOUND: Final = (
     "O(N+log(M)) where N is the number of members in the squares of the map around the shape and "
@@ -69,27 +69,24 @@ class _Found:
 
     def __init__(self) -> None:
         self.members = Strings([])
-        self.scores = array("d")
-        self.distances = array("d")
+        self.scores = vec[float]()
+        self.distances = vec[float]()
         """In metres, negated for DESC. Approximate unless the command needs them."""
         self.order: list[Sequence[int]] = []
         """The indexes of the result, in pages."""
 
-    def add(self, entries: list[tuple[Any, ...]], shape: Shape, sign: float) -> None:
+    def add(self, entries: list[Any], shape: Shape, sign: float) -> None:
         """Add the entries that lie within a shape."""
-        scores: list[Any] = []
-        distances: list[float] = []
-        inside: list[Any] = []
-        # Loops that do little else overlap their cache misses.
-        for at, score in enumerate([entry[0] for entry in entries]):
+        scores, distances = self.scores, self.distances
+        inside: list[bytes] = []
+        for entry in entries:
+            score, member = cast("Entry", entry)
             length = shape.distance_inside(place_of(score))
             if length is not None:
-                scores.append(score)
-                distances.append(sign * length)
-                inside.append(entries[at])
-        self.members.extend([*map(_MEMBER, inside)])
-        self.scores.fromlist(scores)
-        self.distances.fromlist(distances)
+                scores, distances = append(scores, score), append(distances, sign * length)
+                inside.append(member)
+        self.scores, self.distances = scores, distances
+        self.members.extend(inside)
 
     def pages(self) -> Iterator[Sequence[int]]:
         """Yield the pages of `order`, and then empty ones while the members are freed."""
@@ -128,7 +125,8 @@ def _parse_length(text: bytes, name: str) -> float:
 def _length_text(metres: float, unit: float) -> bytes:
     """Format a length in a unit, with four decimals."""
     digits: int = round(metres / unit * 10_000)
-    return b"%d.%b" % (digits // 10_000, (b"%d" % (10_000 + digits % 10_000))[1:])
+    high, low = _TWO_DIGITS[digits // 100 % 100], _TWO_DIGITS[digits % 100]
+    return b"%b.%b%b" % (integer_text(digits // 10_000), high, low)
 
 
 def _coordinates(place: Place) -> Result:
@@ -250,13 +248,12 @@ class _Search:
             first = 6
             self._center = _parse_place(arguments[2], arguments[3])
             self._parse_radius(arguments[4:6])
-        words = arguments[first:]
-        at = 0
+        words, at = as_list(arguments), first
         while at < len(words):
-            at += self._parse_option(words[at].upper(), words[at + 1 :])
+            at += self._parse_option(words[at].upper(), words[at + 1 : at + 4])
         self._check()
 
-    def _parse_option(self, word: bytes, following: Arguments) -> int:
+    def _parse_option(self, word: bytes, following: list[bytes]) -> int:
         """Parse an option; return the number of arguments consumed."""
         if word in (b"WITHDIST", b"WITHHASH", b"WITHCOORD", b"ANY"):
             self._flags.add(word)
@@ -278,7 +275,7 @@ class _Search:
             return 2
         raise CommandError(SYNTAX_ERROR)
 
-    def _parse_option_of_search(self, word: bytes, following: Arguments) -> int:
+    def _parse_option_of_search(self, word: bytes, following: list[bytes]) -> int:
         if word == b"FROMMEMBER" and following and self._origin != b"FROMLONLAT":
             self._origin = word
             if self._members is not None:
@@ -348,7 +345,7 @@ class _Search:
         for entries in _entries_near(members, shape):
             found.add(entries, shape, -1.0 if order == b"DESC" else 1.0)
             if is_any and len(found.members) >= self._count:
-                del found.distances[self._count :]  # only the first are sorted
+                found.distances = found.distances[: self._count]  # only the first are sorted
                 break
             yield len(entries) // 2 if shape.functions is QUICK else STEPS_PER_SLICE
         distances, count = found.distances, len(found.distances)
@@ -371,17 +368,20 @@ class _Search:
 
     def reply(self, found: _Found, page: Sequence[int]) -> list[Result]:
         """Return the reply of a search without STORE."""
-        flags = self._flags - {b"ANY"}
-        members: list[Result] = [found.members.get(at) for at in page]
-        if not flags:
-            return members
+        flags = self._flags
         has_distance, has_hash = b"WITHDIST" in flags, b"WITHHASH" in flags
         has_place = b"WITHCOORD" in flags
         result: list[Result] = []
-        for at in page:
-            item: list[Result] = [members[len(result)]]
+        for at in as_list(page):
+            member = found.members.get(at)
+            if not (has_distance or has_hash or has_place):
+                result.append(member)
+                continue
+            item: list[Result]
             if has_distance:
-                item.append(_length_text(abs(found.distances[at]), self.unit))
+                item = [member, _length_text(abs(found.distances[at]), self.unit)]
+            else:
+                item = [member]
             if has_hash:
                 item.append(int(found.scores[at]))
             if has_place:
@@ -430,12 +430,12 @@ def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
     yield entries
 
 
-def _first_as_in_redis(distances: Sequence[float], count: int) -> Incremental[list[list[int]]]:
+def _first_as_in_redis(distances: vec[float], count: int) -> Incremental[list[list[int]]]:
     """Like `first_indexes`, but break ties as Redis does."""
     first = [*chain.from_iterable((yield from first_indexes(distances, count + 1)))]
     if len({distances[at] for at in first}) < len(first):  # otherwise every sort gives the same
-        first = yield from smallest([*distances], count)
-    return [*pages_of(first[:count])]
+        first = yield from smallest(list(distances), count)
+    return [first[at : min(at + PAGE_VALUES, count)] for at in range(0, count, PAGE_VALUES)]
 
 
 @command(b"GEORADIUSBYMEMBER_RO", -5, READ, "3.2.10", "Read-only variant of GEORADIUSBYMEMBER.",
@@ -457,9 +457,12 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def _reply(wanted: _Search) -> Incremental[Result]:
     found = yield from wanted.run()
-    pages = map(partial(wanted.reply, found), found.pages())
-    cost = PICK_COST * sum(map(len, found.order)) + len(found.members) // COMPARED_PER_STEP
-    return reply_of_pages("", pages, cost, ())
+    cost = len(found.members) // COMPARED_PER_STEP
+    for page in found.order:
+        cost += PICK_COST * len(page)
+    if cost <= INLINE_BUDGET and len(found.order) == 1:
+        return wanted.reply(found, found.order[0])
+    return reply_of_pages("", map(partial(wanted.reply, found), found.pages()), cost, ())
 
 
 def _radius_keys(arguments: Arguments) -> list[int]:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from math import isnan
-from typing import Any, Final
+from math import isnan, nan
+from typing import Any, Final, final
 
 from rafter_core.features import SORT_LIMIT_LEVEL
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental, Work, as_list
 from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, pages_of
 from rafter_kv.data.algorithms.doubles import DIGITS_MAX, parse_double, short_decimal
 from rafter_kv.data.command_spec import Access, Trait
@@ -23,7 +23,7 @@ from rafter_kv.data.values.collection import Collection, Value
 from rafter_kv.data.values.expansion import EXPANDED_BYTES_MAX, check_expansion
 from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
-from rafter_kv.data.values.long_sort import KEYS_AT_ONCE_MAX, SORTED_AT_ONCE_MAX, Selection
+from rafter_kv.data.values.long_sort import INDEXED_MAX, SORTED_AT_ONCE_MAX, Selection, stable_order
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
@@ -36,12 +36,16 @@ from rafter_kv.results import (
     CommandError,
     Result,
     draining,
+    word_at,
 )
 
 _NOT_DOUBLES: Final = "-ERR One or more scores can't be converted into double"
-_AT_ONCE_BYTES_MAX: Final = 4 << 20
+_INDEXED_BYTES_MAX: Final = 1 << 10
+"""Longer strings are not short enough for `stable_order`."""
 _COMPARED_BYTES_MAX: Final = 16 << 10
 """With longer strings, a few thousand comparisons take too long for one slice."""
+_TIES_MASK: Final = 2047
+"""The search for ties yields at the indexes that have these bits."""
 _SPACES: Final = b" \t\n\v\f\r"
 MAX_BYTES: Final = b"RAFTER.MAXBYTES"
 """An option that the leader adds: with a larger result, STORE fails with -OOM."""
@@ -54,14 +58,50 @@ _CATEGORIES: Final = ("set", "sortedset", "list", "dangerous")
 command: Final = data_commands(group="generic")
 
 
+@final
+class _Source:
+    """Where patterns find their values: in a keyspace, or else only among the `strings`."""
+
+    __slots__ = ("keyspace", "now_ms", "strings")
+
+    def __init__(
+        self, keyspace: KeySpace | None, now_ms: int, strings: dict[bytes, bytes | None]
+    ) -> None:
+        self.keyspace = keyspace
+        self.now_ms = now_ms
+        self.strings = strings
+        """With a keyspace, its long strings: copied once however many elements lead to them."""
+
+    def value_of(self, key: bytes, field: bytes) -> bytes | None:
+        """Return a string, or a field if one is named; None if missing or of another type."""
+        if self.keyspace is None:
+            return self.strings[key]
+        value = self.keyspace.read(key, self.now_ms)
+        if field:
+            return value.get_at(field, self.now_ms) if isinstance(value, HashValue) else None
+        if isinstance(value, bytes):
+            return value
+        if isinstance(value, LongString) and key not in self.strings:
+            self.strings[key] = value.whole()
+        return self.strings.get(key)
+
+    def again(self, pattern: _Pattern, element: bytes, found: bytes | None) -> bytes | None:
+        """Repeat a lookup. One that has found a value only needs to be counted."""
+        if found is None:
+            return pattern.look_up(self, element)
+        if self.keyspace is not None:
+            self.keyspace.count_read(found)
+        return found
+
+
+@final
 class _Pattern:
     """What BY or GET looks up for an element: `prefix*suffix`, or `prefix*suffix->field`."""
 
-    __slots__ = ("_field", "_has_star", "_is_element", "_joined", "_prefix", "_suffix", "length")
+    __slots__ = ("_field", "_has_star", "_is_element", "_prefix", "_suffix", "text")
 
-    def __init__(self, text: bytes, joined: dict[bytes, bytes]) -> None:
-        self.length = len(text)
-        self._joined = joined
+    def __init__(self, text: bytes) -> None:
+        self.text = text
         self._is_element = text == b"#"
         self._prefix, star, suffix = text.partition(b"*")
         self._has_star = bool(star)
@@ -71,34 +111,34 @@ class _Pattern:
 
     def key_of(self, element: bytes) -> bytes:
         """Return the key that a pattern with a star refers to."""
-        return self._prefix + element + self._suffix
+        return b"%b%b%b" % (self._prefix, element, self._suffix)
 
     def matches(self, key: bytes) -> bool:
         """Return whether `key_of` may return this key."""
         return key.startswith(self._prefix) and key.endswith(self._suffix)
 
-    def look_up(self, keyspace: KeySpace, element: bytes, now_ms: int) -> bytes | None:
+    def look_up(self, source: _Source, element: bytes) -> bytes | None:
         """Return the value that the pattern refers to; None if missing or of another type."""
-        if self._is_element:
-            return element
-        if not self._has_star:
-            return None
-        key = self.key_of(element)
-        value = keyspace.read(key, now_ms)
-        if not self._field:
-            if isinstance(value, LongString):
-                if key not in self._joined:
-                    self._joined[key] = value.whole()
-                return self._joined[key]
-            return value if isinstance(value, bytes) else None
-        return value.get_at(self._field, now_ms) if isinstance(value, HashValue) else None
+        if self._has_star:
+            return source.value_of(self.key_of(element), self._field)
+        return element if self._is_element else None
+
+
+@final
+class _Part:
+    """A few hundred elements of the result, and what BY has found for each if that is known."""
+
+    __slots__ = ("elements", "weights")
+
+    def __init__(self, elements: list[bytes], weights: list[bytes | None] | None = None) -> None:
+        self.elements = elements
+        self.weights = weights
 
 
 class _Options:
     """The options after the key. Raises CommandError."""
 
     __slots__ = (
-        "_joined",
         "by",
         "bytes_max",
         "count",
@@ -110,7 +150,7 @@ class _Options:
         "sorts",
     )
 
-    def __init__(self, name: bytes, words: Arguments) -> None:
+    def __init__(self, arguments: Arguments) -> None:
         self.is_alpha = self.is_descending = False
         self.sorts = True
         """False if BY names no pattern: the elements then stay in their order."""
@@ -120,18 +160,16 @@ class _Options:
         """The range of LIMIT; a negative count is no limit."""
         self.destination: bytes | None = None
         self.bytes_max = EXPANDED_BYTES_MAX
-        # Long strings by key, copied once however many elements and patterns lead to them.
-        self._joined: dict[bytes, bytes] = {}
-        at = 0
+        words, at = as_list(arguments), 2
         while at < len(words):
             option = words[at].upper()
-            behind = words[at + 1 : at + 1 + _WORDS_BEHIND.get(option, 0)]
-            if len(behind) < _WORDS_BEHIND.get(option, 0):
+            end = at + 1 + _WORDS_BEHIND.get(option, 0)
+            if end > len(words):
                 raise CommandError(SYNTAX_ERROR)
-            self._take(name, option, behind)
-            at += 1 + len(behind)
+            self._take(words[0], option, words[at + 1 : end])
+            at = end
 
-    def _take(self, name: bytes, option: bytes, words: Arguments) -> None:
+    def _take(self, name: bytes, option: bytes, words: list[bytes]) -> None:
         match option:
             case b"ASC" | b"DESC":
                 self.is_descending = option == b"DESC"
@@ -141,11 +179,11 @@ class _Options:
                 first, count = require_integer(words[0]), require_integer(words[1])
                 self.first, self.count = max(first, 0), count
             case b"BY":
-                self.by = _Pattern(words[0], self._joined)
+                self.by = _Pattern(words[0])
                 if b"*" not in words[0]:
                     self.sorts = False
             case b"GET":
-                self.gets.append(_Pattern(words[0], self._joined))
+                self.gets.append(_Pattern(words[0]))
             case b"STORE" if name == b"SORT":
                 self.destination = words[0]
             case _ if option == MAX_BYTES and name == b"SORT":
@@ -159,7 +197,7 @@ class SortReads:
 
     def __init__(self, arguments: Arguments) -> None:
         self._key = arguments[1]
-        self._options = options = _Options(arguments[0], arguments[2:])
+        self._options = options = _Options(arguments)
         patterns = options.gets if options.by is None else [options.by, *options.gets]
         self._strings = [each for each in patterns if each._has_star and not each._field]
         self._hashes = [each for each in patterns if each._field]
@@ -179,12 +217,35 @@ class SortReads:
         options = self._options
         if not isinstance(value, (ListValue, SetValue, SortedSet)):
             return
-        is_whole = not options.first and not 0 <= options.count < len(value)
         patterns = [options.by] if options.by is not None and options.sorts else []
-        patterns += options.gets if is_whole else []
+        patterns += options.gets if self._is_whole(value) else []
         for pattern in {(x._prefix, x._suffix): x for x in patterns if x._has_star}.values():
             for elements in _parts_in_order(value, 0, len(value), False):
                 yield [pattern.key_of(element) for element in elements]
+
+    def _is_whole(self, value: Collection) -> bool:
+        return not self._options.first and not 0 <= self._options.count < len(value)
+
+    def needs_only_strings(self, value: Value | None) -> bool:
+        """Return whether the strings of `keys_for` decide the result, which is not stored."""
+        options = self._options
+        return (
+            isinstance(value, (ListValue, SetValue, SortedSet))
+            and not self.fields
+            and options.destination is None
+            and (self._is_whole(value) or not any(each._has_star for each in options.gets))
+        )
+
+    def result(
+        self, value: Value | None, strings: dict[bytes, bytes | None]
+    ) -> Incremental[Result]:
+        """Execute a command that `needs_only_strings`. Raises CommandError."""
+        assert isinstance(value, Collection), "see `needs_only_strings`"
+        reply: list[Result] = []
+        for values in (yield from _found(_Source(None, 0, strings), value, self._options)):
+            reply += values
+            yield len(values) // COMPARED_PER_STEP
+        return reply
 
     def unsorted_range(self, *, is_set: bool) -> list[bytes]:
         """Return the command that lists the elements of its result; nothing if it has to sort."""
@@ -199,10 +260,15 @@ class SortReads:
 def has_valid_options(arguments: Arguments) -> bool:
     """Return whether the options of a SORT or SORT_RO parse."""
     try:
-        _Options(arguments[0], arguments[2:])
+        _Options(arguments)
     except CommandError:
         return False
     return True
+
+
+def stores_nothing(arguments: Arguments) -> bool:
+    """Return whether a SORT has only options that SORT_RO treats alike."""
+    return not _positions(arguments, b"STORE", MAX_BYTES)
 
 
 def _find_keys(arguments: Arguments) -> list[int]:
@@ -234,7 +300,9 @@ def stores_lookups(arguments: Arguments) -> bool:
          find_keys=_find_keys, find_patterns=_find_patterns, categories=_CATEGORIES,
          access=Access.READ_FIRST, find_level=_find_level,
          growth=Stores(Part.SELECTION, count=_stored_count, is_unbounded=stores_lookups),
-         traits=Trait.DROPPABLE_REPLY)  # fmt: skip
+         traits=Trait.DROPPABLE_REPLY,
+         differs="Without `STORE`, it may run as `SORT_RO`, and then succeeds while writes are "
+                 "refused, as for lack of memory.")  # fmt: skip
 @command(b"SORT_RO", -2, (*READ, MOVABLE), "7.0.0",
          "Returns the sorted elements of a list, set or sorted set.", _PER_ELEMENT,
          find_keys=lambda _: [1], find_patterns=_find_patterns, categories=_CATEGORIES,
@@ -245,7 +313,7 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
     SORT_RO has no STORE.
     """
-    options = _Options(arguments[0], arguments[2:])
+    options = _Options(arguments)
     convert(keyspace, arguments[1], now_ms, is_write=arguments[0] == b"SORT")
     value = keyspace.read(arguments[1], now_ms)
     if value is None:
@@ -262,36 +330,41 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def _sort(
     keyspace: KeySpace, value: Collection, options: _Options, now_ms: int
 ) -> Incremental[Result]:
+    found = yield from _found(_Source(keyspace, now_ms, {}), value, options)
+    if options.destination is not None:
+        return (yield from _store(keyspace, options.destination, found))
+    return reply_of_pages("", draining(found), sum([len(page) for page in found]), ())
+
+
+def _found(source: _Source, value: Collection, options: _Options) -> Incremental[list[list[Any]]]:
+    """Return the values of the result in pages. Raises CommandError."""
     start = min(options.first, len(value))
     end = len(value) if options.count < 0 else min(start + options.count, len(value))
-    count = (end - start) * max(1, len(options.gets))
     check_expansion((end - start) * len(options.gets) * ITEM_BYTES)
     # The members of a set before LIMIT are passed one by one.
     passed = 0 if options.sorts or isinstance(value, SetValue) else start
     if options.sorts:
-        parts = yield from _sorted(keyspace, value, options, end, now_ms)
+        parts = yield from _sorted(source, value, options, end)
     else:
-        parts = _parts_in_order(value, passed, end, options.is_descending)
+        parts = map(_Part, _parts_in_order(value, passed, end, options.is_descending))
     found: list[list[Any]] = []
     stored_bytes = 0
     for part in parts:
-        elements = part[max(start - passed, 0) : max(end - passed, 0)]
-        passed += len(part)
-        yield len(part)
+        first, last = max(start - passed, 0), max(end - passed, 0)
+        passed += len(part.elements)
+        yield len(part.elements)
         if not options.gets:
-            found.append(elements)
+            found.append(part.elements[first:last])
             continue
-        for values in _look_up(keyspace, options.gets, elements, now_ms):
+        for values in _look_up(source, options.gets, part, first, last, options.by):
             found.append(values)
             if options.destination is not None:
                 stored_bytes += kept_bytes(values)
                 check_expansion(stored_bytes)
                 if stored_bytes > options.bytes_max:
                     raise CommandError(OUT_OF_MEMORY)
-            yield STEPS_PER_SLICE
-    if options.destination is not None:
-        return (yield from _store(keyspace, options.destination, found))
-    return reply_of_pages("", draining(found), count, ())
+            yield max(len(values), STEPS_PER_SLICE)
+    return found
 
 
 def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Incremental[Result]:
@@ -308,18 +381,27 @@ def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Incrementa
 
 
 def _look_up(
-    keyspace: KeySpace, patterns: list[_Pattern], elements: list[bytes], now_ms: int
+    source: _Source,
+    patterns: list[_Pattern],
+    part: _Part,
+    first: int,
+    end: int,
+    by: _Pattern | None,
 ) -> Iterator[list[Any]]:
-    """Yield the value of each pattern for each element, in pages."""
+    """Yield the value of each pattern for each element in a range of a part, in pages."""
     values: list[Any] = []
-    steps = 0
-    for element in elements:
+    steps, elements, weights = 0, part.elements, part.weights
+    for at in range(first, min(end, len(elements))):
+        element = elements[at]
         for pattern in patterns:
-            value = pattern.look_up(keyspace, element, now_ms)
+            if weights is not None and by is not None and pattern.text == by.text:
+                value = source.again(pattern, element, weights[at])
+            else:
+                value = pattern.look_up(source, element)
             values.append(value)
-            size_bytes = pattern.length + len(element) + (0 if value is None else len(value))
-            steps += 1 + size_bytes // BYTES_PER_STEP
-            if steps >= STEPS_PER_SLICE:
+            size_bytes = len(pattern.text) + len(element) + (0 if value is None else len(value))
+            steps += size_bytes // BYTES_PER_STEP
+            if steps >= STEPS_PER_SLICE or len(values) == PAGE_VALUES:
                 yield values
                 values, steps = [], 0
     if values:
@@ -352,67 +434,124 @@ def _parts_in_order(
 
 
 def _sorted(
-    keyspace: KeySpace, value: Collection, options: _Options, count: int, now_ms: int
-) -> Incremental[Iterator[list[bytes]]]:
-    """Return at least the first `count` elements, in short lists. Raises CommandError."""
-    by, is_descending = options.by, options.is_descending
-    is_plain = by is None and options.is_alpha
-    selection = Selection(count, is_descending)
-    is_small = len(value) <= KEYS_AT_ONCE_MAX and value.size_bytes <= _AT_ONCE_BYTES_MAX
-    is_at_once = is_small and count > SORTED_AT_ONCE_MAX and not options.is_alpha
-    all_scores: list[float] = []
-    all_elements: list[bytes] = []
-    place, direction = 0, -1 if is_descending else 1
-    for elements in _parts_in_order(value, 0, len(value), False):
+    source: _Source, value: Collection, options: _Options, count: int
+) -> Incremental[Iterator[_Part]]:
+    """Return at least the first `count` elements. Raises CommandError.
+
+    They are sorted by index if most are wanted, they are not too many, and their texts are short.
+    """
+    by, size = options.by, len(value)
+    is_indexed = size <= INDEXED_MAX and (count > SORTED_AT_ONCE_MAX or 4 * count >= size)
+    selection = Selection(count, options.is_descending)
+    columns = _Columns(options)
+    for elements in _parts_in_order(value, 0, size, False):
         weights: list[Any] = elements
         longest = _longest(elements)
         if by is not None:
             weights = []
-            for values in _look_up(keyspace, [by], elements, now_ms):
+            for values in _look_up(source, [by], _Part(elements), 0, len(elements), None):
                 weights += values
-                yield STEPS_PER_SLICE
+                yield max(len(values), STEPS_PER_SLICE)
             longest = max(longest, _longest(weights))
-        items: list[Any] = elements
-        if not options.is_alpha:
-            scores = yield from _scores(weights)
-            if is_at_once:
-                all_scores += scores
-                all_elements += elements
-                yield len(elements) // 2
-                continue
-            items = [*zip(scores, elements, strict=True)]
-        elif not is_plain:
-            # A missing weight sorts first. Equal weights keep their order, in either direction.
-            items = []
-            for at, weight in enumerate(weights):
-                place += direction
-                items.append((weight or b"", weight is not None, place, elements[at]))
+        scores = [] if options.is_alpha else (yield from _scores(weights))
+        columns.add(elements, weights, scores)
+        yield len(elements) // 4
+        is_indexed = is_indexed and longest <= _INDEXED_BYTES_MAX
         if longest > _COMPARED_BYTES_MAX:
             selection.compares_slowly = True
-        selection.add(items)
-        yield len(items) // 2
-    if is_at_once:
-        return (yield from _by_scores(all_elements, all_scores, is_descending))
+        if not is_indexed:
+            yield from columns.move_to(selection)
+    if is_indexed:
+        return columns.picked((yield from columns.order()))
     ordered = yield from selection.ordered()
-    return draining(ordered) if is_plain else map(_elements_of, draining(ordered))
+    is_plain = by is None and options.is_alpha
+    return map(_Part, draining(ordered) if is_plain else map(_elements_of, draining(ordered)))
 
 
-def _by_scores(
-    elements: list[bytes], scores: list[float], is_descending: bool
-) -> Incremental[Iterator[list[bytes]]]:
-    """Sort up to KEYS_AT_ONCE_MAX elements by score, then by content, without a tuple for each."""
-    order = [*range(len(elements))]
-    if len(set(scores)) < len(scores):
-        order.sort(key=elements.__getitem__, reverse=is_descending)
-        yield STEPS_PER_TURN
-    order.sort(key=scores.__getitem__, reverse=is_descending)
-    yield STEPS_PER_TURN
-    return _picked(elements, order)
+@final
+class _Columns:
+    """Elements with what decides their order.
 
+    Equal scores go by the element. With ALPHA, a missing weight sorts first, and equal weights keep
+    their order in either direction.
+    """
 
-def _picked(elements: list[bytes], order: list[int]) -> Iterator[list[bytes]]:
-    for first in range(0, len(order), PAGE_VALUES):
-        yield [elements[at] for at in order[first : first + PAGE_VALUES]]
+    __slots__ = ("_elements", "_moved", "_options", "_scores", "_weights")
+
+    def __init__(self, options: _Options) -> None:
+        self._options = options
+        self._elements: list[bytes] = []
+        self._weights: list[bytes | None] = []
+        """Only with BY."""
+        self._scores: list[Any] = []
+        """Only without ALPHA."""
+        self._moved = 0
+
+    def add(self, elements: list[bytes], weights: list[Any], scores: list[float]) -> None:
+        """Add the next elements."""
+        self._elements += elements
+        self._scores += scores
+        if self._options.by is not None:
+            self._weights += weights
+
+    def move_to(self, selection: Selection) -> Work:
+        """Hand over the elements as items that compare as they should sort."""
+        options, elements = self._options, self._elements
+        for first in range(0, len(elements), PAGE_VALUES):
+            items: list[Any] = elements[first : first + PAGE_VALUES]
+            if not options.is_alpha:
+                items = [*zip(self._scores[first : first + PAGE_VALUES], items, strict=True)]
+            elif options.by is not None:
+                for at, weight in enumerate(self._weights[first : first + PAGE_VALUES]):
+                    self._moved += -1 if options.is_descending else 1
+                    items[at] = weight or b"", weight is not None, self._moved, items[at]
+            selection.add(items)
+            yield len(items) // 2
+        self._elements, self._weights, self._scores = [], [], []
+
+    def order(self) -> Incremental[list[int]]:
+        """Return the indexes of the elements in the order of the result."""
+        options, order = self._options, list(range(len(self._elements)))
+        keys: list[Any] = self._elements
+        if not options.is_alpha:
+            keys = self._scores
+        elif options.by is not None:
+            keys = self._weights
+            if options.is_descending:
+                order.reverse()
+            missing = [at for at in order if keys[at] is None]
+            if missing:
+                order = missing + [at for at in order if keys[at] is not None]
+                keys = [weight or b"" for weight in keys]
+            yield len(order) // COMPARED_PER_STEP
+        order = yield from stable_order(keys, order)
+        if not options.is_alpha:
+            yield from self._break_ties(order)
+        if options.is_descending:
+            order.reverse()
+        return order
+
+    def _break_ties(self, order: list[int]) -> Work:
+        """Sort each run of equal scores by its elements."""
+        scores, begin, last = self._scores, 0, nan
+        for end in range(len(order) + 1):
+            score: float = scores[order[end]] if end < len(order) else nan
+            if score != last:
+                if end - begin > 1:
+                    order[begin:end] = yield from stable_order(self._elements, order[begin:end])
+                    yield 1
+                begin, last = end, score
+            if end & _TIES_MASK == _TIES_MASK:
+                yield STEPS_PER_SLICE
+
+    def picked(self, order: list[int]) -> Iterator[_Part]:
+        """Yield the elements at some indexes."""
+        elements, weights = self._elements, self._weights
+        has_weights = bool(weights) and bool(self._options.gets)
+        for first in range(0, len(order), PAGE_VALUES):
+            page = order[first : first + PAGE_VALUES]
+            picked = [weights[at] for at in page] if has_weights else None
+            yield _Part([elements[at] for at in page], picked)
 
 
 def _elements_of(items: list[tuple[Any, ...]]) -> list[bytes]:
@@ -431,7 +570,7 @@ def _scores(weights: list[Any]) -> Incremental[list[float]]:
     """Return the number in each weight, and 0 for None. Raises CommandError."""
     scores: list[float] = []
     for weight in weights:
-        text: bytes = weight or b""
+        text: bytes = b"" if weight is None else weight
         scores.append(_score(text))
         if len(text) > DIGITS_MAX:
             yield len(text) // COMPARED_PER_STEP
@@ -455,7 +594,7 @@ def _positions(arguments: Arguments, *names: bytes) -> list[int]:
     found = []
     at = 2
     while at < len(arguments) - 1:
-        option = arguments[at].upper()
+        option = word_at(arguments, at).upper()
         if option in names:
             found.append(at + 1)
         at += 1 + _WORDS_BEHIND.get(option, 0)

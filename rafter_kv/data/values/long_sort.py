@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable
 from heapq import heappop, heappush
 from itertools import chain
+from math import inf
 from operator import itemgetter
 from typing import Any, Final
 
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.results import PAGE_VALUES
 
 SORTED_AT_ONCE_MAX: Final = 512
 _SCORED_AT_ONCE_MAX: Final = 2048
 """The same for items that begin with a float, which mostly decides their order: a millisecond."""
 _FEW: Final = 16
-KEYS_AT_ONCE_MAX: Final = 32768
-"""Sorting this many floats or short strings takes about 10 ms; pauses must stay below 50 ms."""
+INDEXED_MAX: Final = 1 << 17
+"""The keys that `stable_order` takes. Copying or freeing so many takes a few milliseconds."""
+_RUN_KEYS: Final = 4096
+"""Sorting this many floats or short strings takes a millisecond or two."""
+_KEYS_PER_SAMPLE: Final = 128
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
 _FIRST: Final = itemgetter(0)
@@ -42,14 +46,18 @@ class Selection:
         self.compares_slowly = False
         """Set it before adding items so large that a slice has time for only a few comparisons."""
 
+    @property
+    def last(self) -> Any:  # noqa: ANN401 - an item
+        """The item that a further one must precede to qualify; None if any may."""
+        return self._first[-1] if self._first and len(self._first) == self._count else None
+
     def add(self, items: list[Any]) -> None:
         """Add a few hundred items."""
-        first = self._first
+        first, last = self._first, self.last
         if self.compares_slowly or self._count > SORTED_AT_ONCE_MAX:
             self._parts.append(items)
             return
-        if first and len(first) == self._count:
-            last = first[-1]
+        if last is not None:
             if self._is_descending:
                 items = [item for item in items if item > last]
             else:
@@ -73,16 +81,63 @@ class Selection:
         return result
 
 
-def first_indexes(keys: Sequence[float], count: int) -> Incremental[list[list[int]]]:
+def stable_order(keys: list[Any], order: list[int]) -> Incremental[list[int]]:
+    """Sort up to INDEXED_MAX indexes by their keys, which are floats or short strings.
+
+    It needs no tuple for each, which would make it several times slower. Runs are sorted one by
+    one. Pivots from all of them then divide each run, and the pieces between two pivots are merged.
+    `order` is consumed.
+    """
+    key_of = keys.__getitem__
+    if len(order) <= _RUN_KEYS:
+        order.sort(key=key_of)
+        yield len(order) // 4
+        return order
+    runs: list[list[int]] = []
+    samples: list[Any] = []
+    for first in range(0, len(order), _RUN_KEYS):
+        runs.append(sorted(order[first : first + _RUN_KEYS], key=key_of))
+        samples += [keys[at] for at in runs[-1][::_KEYS_PER_SAMPLE]]
+        yield _RUN_KEYS // 4
+    order.clear()
+    samples.sort()
+    step = _RUN_KEYS // _KEYS_PER_SAMPLE
+    for pivot in [*samples[step::step], None]:
+        piece = _take_until(runs, key_of, pivot, bisect_left)
+        piece.sort(key=key_of)
+        order += piece
+        order += _take_until(runs, key_of, pivot, bisect_right)  # however many, they are in order
+        yield len(piece) // 8
+    return order
+
+
+def _take_until(
+    runs: list[list[int]], key_of: object, pivot: object, bisect: Callable[..., int]
+) -> list[int]:
+    """Remove and return what each run has before the place of a pivot; everything for None."""
+    taken: list[int] = []
+    for run in runs:
+        end = len(run) if pivot is None else bisect(run, pivot, key=key_of)
+        taken += run[:end]
+        del run[:end]
+    return taken
+
+
+def first_indexes(keys: vec[float], count: int) -> Incremental[list[list[int]]]:
     """Return the indexes of the `count` lowest keys, in short lists. The sort is stable."""
-    if len(keys) <= (KEYS_AT_ONCE_MAX if count > SORTED_AT_ONCE_MAX else SORTED_AT_ONCE_MAX):
-        order = sorted(range(len(keys)), key=keys.__getitem__)
-        yield min(len(keys), STEPS_PER_TURN)
+    if len(keys) <= (INDEXED_MAX if count > SORTED_AT_ONCE_MAX else min(8 * count, _RUN_KEYS)):
+        order = yield from stable_order(list(keys), list(range(len(keys))))
         return [order[at : min(at + PAGE_VALUES, count)] for at in range(0, count, PAGE_VALUES)]
     selection = Selection(count, False)
-    for at in range(0, len(keys), PAGE_VALUES):
-        selection.add([*zip(keys[at : at + PAGE_VALUES], range(at, len(keys)), strict=False)])
-        yield PAGE_VALUES // 4
+    begin, size = (
+        0,
+        min(2 * count + 1, PAGE_VALUES),
+    )  # the sooner there is a limit, the fewer tuples
+    while begin < len(keys):
+        last = selection.last
+        selection.add(_keyed(keys, begin, begin + size, inf if last is None else last[0]))
+        yield size // 4
+        begin, size = begin + size, min(4 * size, PAGE_VALUES)
     ordered = yield from selection.ordered()
     ordered.reverse()
     first: list[list[int]] = []
@@ -91,6 +146,11 @@ def first_indexes(keys: Sequence[float], count: int) -> Incremental[list[list[in
         count -= len(first[-1])
         yield PAGE_VALUES // 4
     return first
+
+
+def _keyed(keys: vec[float], begin: i64, end: i64, limit: float) -> list[Any]:
+    """Return key and index for those of a range that are not above a limit."""
+    return [(keys[at], at) for at in range(begin, min(end, len(keys))) if keys[at] <= limit]
 
 
 def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:

@@ -3,9 +3,16 @@
 from collections.abc import Callable
 
 import pytest
+from librt.vecs import vec
 
 from rafter_core.slices import STEPS_PER_TURN, finish
-from rafter_kv.data.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_incrementally
+from rafter_kv.data.values.long_sort import (
+    SORTED_AT_ONCE_MAX,
+    Selection,
+    first_indexes,
+    sort_incrementally,
+    stable_order,
+)
 
 COUNT = 40_000
 Item = tuple[float, bytes] | tuple[bytes, int] | int
@@ -74,3 +81,14 @@ def test_slow_comparisons_are_spread_over_many_slices() -> None:
     selection.compares_slowly = True
     selection.add([*range(100)])
     assert len([*selection.ordered()]) >= 100
+
+
+@pytest.mark.parametrize("different", [1, 3, 1009, COUNT])
+def test_indexes_are_ordered_by_their_keys_and_equal_ones_keep_their_order(different: int) -> None:
+    keys = [float(at * 7919 % different) for at in range(COUNT // 2)]
+    expected = sorted(range(len(keys)), key=keys.__getitem__)
+    assert finish(stable_order(keys, [*range(len(keys))])) == expected
+    assert len([*stable_order(keys, [*range(len(keys))])]) > 8
+    for count in (1, 10, SORTED_AT_ONCE_MAX, 3000):
+        pages = finish(first_indexes(vec[float](keys), count))
+        assert [at for page in pages for at in page] == expected[:count]
