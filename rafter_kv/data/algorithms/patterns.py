@@ -4,15 +4,16 @@ r"""Glob patterns of KEYS and SCAN MATCH, exactly as Redis matches them (util.c,
 byte itself. Redis's corner cases are kept: an unclosed set ends with the pattern, the borders of
 a range are signed and may stand in either order, an empty set matches nothing.
 
-A pattern is compiled once per command. Short keys are matched by backtracking to the last `*`, long
-ones by searching for each run of tokens between two stars in turn. Either way the time is bounded
-by the length of the pattern times the length of the key.
+A pattern is compiled once per command, unless it is short and was used lately. Short keys are
+matched by backtracking to the last `*`, long ones by searching for each run of tokens between two
+stars in turn. Either way the time is bounded by the length of the pattern times that of the key.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental, finish
@@ -33,6 +34,7 @@ _COMPARISONS_PER_STEP: Final = 256
 _BACKTRACKED_MAX: Final = 16_384
 """The comparisons that backtracking may need at worst. It usually needs far fewer."""
 _BYTES_PER_SLICE: Final = 1024
+_CACHED_BYTES_MAX: Final = 64
 
 
 def compile_pattern(pattern: bytes) -> Matcher:
@@ -48,7 +50,19 @@ def literal_prefix(pattern: bytes) -> bytes:
 
 
 def parse_pattern(pattern: bytes) -> Incremental[Pattern]:
-    """Compile a pattern incrementally: one token per byte of the key, and one per run of stars."""
+    """Compile a pattern incrementally."""
+    if len(pattern) <= _CACHED_BYTES_MAX:
+        return _short_pattern(pattern)
+    return (yield from _parse(pattern))
+
+
+@lru_cache(maxsize=64)
+def _short_pattern(pattern: bytes) -> Pattern:
+    return finish(_parse(pattern))
+
+
+def _parse(pattern: bytes) -> Incremental[Pattern]:
+    """Make one token per byte of the key, and one per run of stars."""
     tokens: list[bytes] = []
     kinds, text = bytearray(), bytearray()
     sets: dict[bytes, bytes] = {}
@@ -82,7 +96,7 @@ def parse_pattern(pattern: bytes) -> Incremental[Pattern]:
 class Pattern:
     """A compiled pattern. `kinds` and `text` have a byte per token: its kind, and its literal."""
 
-    __slots__ = ("_kinds", "_prefix", "_text", "_tokens", "_whole")
+    __slots__ = ("_kinds", "_prefix", "_suffix", "_text", "_tokens", "_whole")
 
     def __init__(self, tokens: list[bytes], kinds: bytes, text: bytes, matches_all: bool) -> None:
         self._tokens = tokens
@@ -90,13 +104,18 @@ class Pattern:
         self._text = text
         rest = kinds.lstrip(bytes([_IS_LITERAL]))
         self._whole = None if rest else text
-        is_prefix = rest == bytes([_IS_STAR]) and (matches_all or len(kinds) > 1)
-        self._prefix = text[:-1] if is_prefix else None
+        star = len(kinds) - len(rest)
+        has_one_star = rest.rstrip(bytes([_IS_LITERAL])) == bytes([_IS_STAR])
+        # The literals before and after the only special token, if that is a star.
+        self._prefix = text[:star] if has_one_star and (matches_all or len(kinds) > 1) else None
+        self._suffix = b"" if self._prefix is None else text[star + 1 :]
 
     def matches(self, key: bytes) -> bool:
         """Return whether a whole key matches, however long that takes."""
-        if self._prefix is not None:
-            return key.startswith(self._prefix)
+        prefix, suffix = self._prefix, self._suffix
+        if prefix is not None:
+            is_long_enough = len(key) >= len(prefix) + len(suffix)
+            return is_long_enough and key.endswith(suffix) and key.startswith(prefix)
         if self._whole is not None:
             return key == self._whole
         if len(key) * len(self._tokens) <= _BACKTRACKED_MAX:
@@ -110,7 +129,7 @@ class Pattern:
 
     def select(self, keys: list[bytes]) -> Incremental[list[bytes]]:
         """Return the keys that match, incrementally whatever their number and length."""
-        if self._prefix == b"":
+        if self._prefix == b"" and not self._suffix:
             return keys
         found: list[bytes] = []
         is_literal, steps = self._prefix is not None or self._whole is not None, 0

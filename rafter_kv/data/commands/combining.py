@@ -55,8 +55,11 @@ def any_true(_arguments: Arguments, results: list[Any]) -> Result:
 
 def weighted_choice(_arguments: Arguments, results: list[Any]) -> Result:
     """Return a random value of the `[weight, value]` results, or None if all are empty."""
-    found = [result for result in results if result]
-    if not found:
-        return None
-    value: Result = random.choices(found, [weight for weight, _ in found])[0][1]
-    return value
+    chosen: Result = None
+    total = 0
+    for result in results:
+        if result:
+            total += result[0]
+            if chosen is None or random.random() * total < result[0]:
+                chosen = result[1]
+    return chosen

@@ -48,7 +48,7 @@ def joined(ranges: Iterable[tuple[int, int]]) -> Slots:
 def slots_of_groups(table: SlotTable, groups: Iterable[int]) -> Slots:
     """Return the slots that some groups own."""
     wanted = set(groups)
-    return joined((first, last) for group, first, last in table.ranges if group in wanted)
+    return joined([(first, last) for group, first, last in table.ranges if group in wanted])
 
 
 class ScanWalks:

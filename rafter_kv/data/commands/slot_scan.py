@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.slices import as_list
+from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.data.commands.scan_options import scan_options
 from rafter_kv.data.commands.scan_walks import Pass, Slots, slots_of_groups
 from rafter_kv.data.state.table.hashing import position_of
@@ -51,12 +53,16 @@ class Round:
 
     def join(self, pages: Sequence[Any]) -> tuple[int, list[bytes]]:
         """Return the next position (0 at the end) and the keys before it, from the replies."""
-        places = [int(text) for text, _ in pages if text != b"0"]
-        place = min(places, default=0)
-        self.examined = self._share * max(1, len(places))
+        places = [parse_integer(page[0]) or 0 for page in pages]
+        place = unfinished = 0
+        for each in places:
+            if each:
+                place, unfinished = min(each, place or each), unfinished + 1
+        self.examined = self._share * max(1, unfinished)
         keys: list[bytes] = []
-        for text, found in pages:
-            if int(text) == place:
+        for at, each in enumerate(places):
+            found: list[bytes] = as_list(pages[at][1])
+            if each == place:
                 keys += found
             else:
                 keys += [key for key in found if self._place <= position_of(key) < place]

@@ -62,7 +62,7 @@ def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Inc
         raise ValueError(f"scan position {position} is out of range")
     found: list[bytes] = []
     first, threshold = position >> RANK_BITS, position & (RANK_COUNT - 1)
-    seen = 0
+    seen = steps = 0
     number = first - 1
     while True:
         number = keyspace.table.locate(number + 1, 0)[0]
@@ -76,9 +76,12 @@ def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Inc
         hidden = keyspace.table.count_in(number) - size
         if not threshold and seen < count and seen + size <= count + count // 8:
             # The usual case for many keys: without hashes, which take longer than the rest.
-            found += keys_in(keyspace, number, now_ms)
+            _add_keys(found, keyspace, number, now_ms)
             seen += size
-            yield size // _KEYS_PER_STEP
+            steps += size // _KEYS_PER_STEP
+            if steps >= STEPS_PER_SLICE // _KEYS_PER_STEP:
+                yield steps
+                steps = 0
         elif seen >= count or (2 * seen >= count and size > STEPS_PER_SLICE):
             return ScanPage(found, number << RANK_BITS)
         else:
@@ -139,5 +142,15 @@ def _visible(keyspace: KeySpace, keys: list[bytes]) -> list[bytes]:
 
 def keys_in(keyspace: KeySpace, number: int, now_ms: int) -> list[bytes]:
     """Return the visible keys of a bucket, in the same order on all replicas if necessary."""
-    keys = _visible(keyspace, keyspace.table.keys_in(number, now_ms))
-    return sorted(keys) if keyspace.repeats_reads else keys
+    keys: list[bytes] = []
+    _add_keys(keys, keyspace, number, now_ms)
+    return keys
+
+
+def _add_keys(found: list[bytes], keyspace: KeySpace, number: int, now_ms: int) -> None:
+    before = len(found)
+    keyspace.table.add_keys(found, number, now_ms)
+    if keyspace.moving is not None:
+        found[before:] = _visible(keyspace, found[before:])
+    if keyspace.repeats_reads:
+        found[before:] = sorted(found[before:])

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data.commands.scan_walks import Slots, joined, slots_of_groups
 from rafter_kv.data.commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.resp.marked_values import Encoded
-from rafter_kv.resp.reply_encoding import Encoder, encode
+from rafter_kv.resp.reply_encoding import EncodingArray
 from rafter_kv.results import Result
 from rafter_kv.server.commands.slot_walk import Rounds, SlotWalk
 from rafter_kv.server.front_end.wait_reasons import WaitReason
@@ -96,14 +95,14 @@ class KeysWalk:
         self._pattern = pattern
         self._slot = slot
         self._position = at
-        self._pages: list[Encoded] = []
+        self._keys = EncodingArray("", slot.protocol)
         self._hold = slot.connection.hold(WaitReason.COMMAND)
-        self._count = self._in_flight = 0
+        self._in_flight = 0
         self._error: str | None = None
 
     def begin(self) -> None:
         """Ask the first groups."""
-        for _ in range(GROUPS_AT_ONCE):
+        for _ in range(min(GROUPS_AT_ONCE, len(self._table.groups))):
             self._next_group()
 
     def _next_group(self) -> None:
@@ -116,9 +115,7 @@ class KeysWalk:
             ).ask()
 
     def _take(self, keys: list[bytes]) -> bool:
-        self._count += len(keys)
-        if keys:
-            self._pages.append(Encoded(encode(keys, 2).partition(b"\n")[2]))  # without the header
+        self._keys.add_page(keys)
         return self._error is None
 
     def _walked(self, error: str | None) -> None:
@@ -126,7 +123,6 @@ class KeysWalk:
         self._in_flight -= 1
         self._next_group()
         if not self._in_flight:
-            pages, self._pages = self._pages, []
-            reply = self._error or Encoder.of_array(self._count, pages, [2] * len(pages))
+            reply = self._error or self._keys.result()
             deliver((self._slot,), (self._position,), (reply,))
             self._hold.end()

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sized
 from typing import Final
 
+from mypy_extensions import i64
+
 from rafter_kv.data.state.table.hashing import BUCKET_COUNT
 from rafter_kv.data.state.table.min_tree import MinTree
 from rafter_kv.data.state.table.records import (
@@ -72,17 +74,15 @@ class PageBucket:
             pages[last - bit] = split_by_code(pages[last - bit], bit)[0]
         return pages
 
-    def keys(self, first_code: int = 0, end_code: int = CODES, now_ms: int = 0) -> list[bytes]:
-        """Return the keys in a range of codes that have not expired at `now_ms`."""
-        keys: list[bytes] = []
+    def add_keys(self, keys: list[bytes], first: int, end: int, now_ms: int) -> None:
+        """Append to `keys` those in a range of codes that have not expired at `now_ms`."""
         for page in self.pages:
-            at = 0
+            at: i64 = 0
             while at < len(page):
-                is_in_range = first_code <= code_at(page, at) < end_code
+                is_in_range = first <= code_at(page, at) < end
                 if is_in_range and not 0 < deadline_at(page, at) <= now_ms:
                     keys.append(key_at(page, at))
                 at = end_of(page, at)
-        return keys
 
     def count_slots(self, mask: bytes) -> int:
         """Count the records whose slot has a 1 in `mask`."""

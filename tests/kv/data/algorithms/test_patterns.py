@@ -3,13 +3,15 @@
 import fnmatch
 import random
 from collections.abc import Iterator
+from itertools import product
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from rafter_kv.data.algorithms.patterns import compile_pattern
+from rafter_core.slices import finish
+from rafter_kv.data.algorithms.patterns import compile_pattern, parse_pattern
 from tests.support.redis_server import RealRedis, running_redis
 
 
@@ -118,3 +120,10 @@ def test_the_search_for_long_keys_agrees_with_fnmatch_at_both_ends() -> None:
         pattern = b"".join([*left, middle, *right])
         key = middle.join(bytes(generator.choices(b"ab", k=generator.randrange(4))) for _ in "lr")
         assert compile_pattern(pattern)(key) == fnmatch.fnmatchcase(key, pattern), (pattern, key)
+
+
+@pytest.mark.parametrize("pattern", [b"*b", b"a*b", b"ab*ba", b"a**a", b"ab*"])
+def test_the_literals_around_one_star_do_not_overlap(pattern: bytes) -> None:
+    keys = [bytes(key) for length in range(6) for key in product(b"ab", repeat=length)]
+    expected = [key for key in keys if fnmatch.fnmatchcase(key, pattern)]
+    assert finish(finish(parse_pattern(pattern)).select(keys)) == expected

@@ -70,6 +70,7 @@ def test_a_large_bucket_is_scanned_in_slices_and_each_of_its_keys_once(count: in
     for number in (3, 4):
         keyspace.table.objects[number] = {b"%d:%d" % (number, at): b"" for at in range(2000)}
         keyspace.table.pages.block_counts[0] += 2000
+        keyspace.table._object_count += 2000
     assert len([*scan_keys(keyspace, 0, min(count, 700), 0)]) >= 2000 // STEPS_PER_SLICE
     pages = [page_of(keyspace, 0, count, 0)]
     while pages[-1].position:
