@@ -1,19 +1,23 @@
 """LCS: the longest common subsequence of two strings.
 
 The usual table of lengths has a row for each byte of the first string. Two neighbours in a row
-differ by 0 or 1, so a row is one integer with a bit for each byte of the second string, and a few
-operations on integers make the next one (Hyyrö, Bit-Parallel LCS-length Computation Revisited).
+differ by 0 or 1, so a row has a bit for each byte of the second string, and a few operations on
+each of its words make the next one (Hyyrö, Bit-Parallel LCS-length Computation Revisited).
 """
 
-from typing import Final, NamedTuple
+from typing import Final, TypeAlias
+
+from librt.vecs import append, vec
+from mypy_extensions import i64
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
-from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST
+from rafter_kv.costs import CHANGE_COST, COMPARED_PER_STEP
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, TWO, data_commands
 from rafter_kv.data.commands.limit_errors import with_limit
 from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.state.keyspace import KeySpace
+from rafter_kv.data.values.collection import Value
 from rafter_kv.results import (
     MAP,
     SYNTAX_ERROR,
@@ -32,16 +36,16 @@ _LIMITS: Final = (
     f"whatever the setting, a string has at most {_LENGTH_MAX} bytes, and the product of the "
     f"lengths is below {_CELLS_MAX}"
 )
+_WORD_BITS: Final = 62
+"""The sum of two words fits a native integer."""
+_ONES: Final = (1 << _WORD_BITS) - 1
+_SLICE_WORDS: Final = STEPS_PER_SLICE * COMPARED_PER_STEP
+"""The words or bytes between two yields."""
+
+_Match: TypeAlias = tuple[int, int, int]
+"""A matching range of both strings: its start positions and length."""
 
 command: Final = data_commands(group="string")
-
-
-class _Match(NamedTuple):
-    """A matching range of both strings: its start positions and length."""
-
-    first: int
-    second: int
-    length: int
 
 
 class _Options:
@@ -80,9 +84,7 @@ def _parse(words: Arguments) -> _Options:
 @incremental
 def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LCS key1 key2 [LEN | IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
-    first, second = [keyspace.joined(key, keyspace.read(key, now_ms)) for key in arguments[1:3]]
-    # Not by truth: a stream may be empty.
-    first, second = b"" if first is None else first, b"" if second is None else second
+    first, second = _value(keyspace, arguments[1], now_ms), _value(keyspace, arguments[2], now_ms)
     if not isinstance(first, bytes) or not isinstance(second, bytes):
         return "-ERR The specified keys must contain string values"
     options = _parse(arguments[3:])
@@ -96,75 +98,92 @@ def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Re
     if not options.wants_matches:
         return b"".join([first[at : at + size] for at, _, size in reversed(matches)])
     found = PagedArray()
-    for match in matches:
+    for one, other, size in matches:
         yield CHANGE_COST
-        if match.length >= options.least_length:
-            places: list[Result] = [
-                [match.first, match.first + match.length - 1],
-                [match.second, match.second + match.length - 1],
-            ]
+        if size >= options.least_length:
+            places: list[Result] = [[one, one + size - 1], [other, other + size - 1]]
             if options.has_lengths:
-                places.append(match.length)
+                places.append(size)
             found.append(places)
     return array_of(MAP, [b"matches", found.result(), b"len", length])
 
 
-def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple[list[int], int]]:
+def _value(keyspace: KeySpace, key: bytes, now_ms: int) -> Value:
+    value = keyspace.joined(key, keyspace.read(key, now_ms))
+    return b"" if value is None else value  # not by truth: a stream may be empty
+
+
+def _width(second: bytes) -> i64:
+    """Return the number of words in a row."""
+    return len(second) // _WORD_BITS + 1
+
+
+def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple[vec[i64], int]]:
     """Return the rows and the length: bit j is 0 if the length grows with byte j of the second.
 
-    No rows are returned unless they are needed.
+    The rows follow each other, one for each byte of the first. They are left out unless needed.
     """
-    all_ones = (1 << len(second)) - 1
-    places: dict[int, int] = {}
-    for byte in set(first):
-        flags = bytearray(b"0" * 256)
-        flags[byte] = ord("1")
-        places[byte] = int(b"0" + second[::-1].translate(flags), 2)
-        yield 1 + len(second) // BYTES_PER_STEP
-    row = all_ones
-    rows = [row] if keeps_all else []
-    # The cost of a row is its length plus a constant.
-    steps = 1 + len(second) // (8 * BYTES_PER_STEP)
-    size = max(1, STEPS_PER_SLICE // steps)
-    for start in range(0, len(first), size):
-        for byte in first[start : start + size]:
-            grown = row & places[byte]
-            row = ((row + grown) | (row - grown)) & all_ones
-            if keeps_all:
-                rows.append(row)
-        yield size * steps
-    return rows, len(second) - row.bit_count()
+    width = _width(second)
+    places = vec[i64]([0] * (256 * width))  # a row for each byte: where the second string has it
+    for begin in range(0, len(second), _SLICE_WORDS):
+        _mark(places, second, begin, min(begin + _SLICE_WORDS, len(second)))
+        yield min(len(second), _SLICE_WORDS) // COMPARED_PER_STEP
+    row = vec[i64]([_ONES] * width)
+    rows = vec[i64](capacity=len(first) * width if keeps_all else 0)
+    length: i64 = 0
+    words: i64 = 0
+    for byte in first:
+        length += _advance(row, places, byte * width)
+        if keeps_all:
+            for word in row:
+                rows = append(rows, word)
+        words += width
+        if words >= _SLICE_WORDS:
+            yield words // COMPARED_PER_STEP
+            words = 0
+    return rows, length
 
 
-def _matches(first: bytes, second: bytes, rows: list[int]) -> Incremental[list[_Match]]:
+def _mark(places: vec[i64], second: bytes, begin: i64, end: i64) -> None:
+    width = _width(second)
+    for at in range(begin, end):
+        places[i64(second[at]) * width + at // _WORD_BITS] |= i64(1) << (at % _WORD_BITS)
+
+
+def _advance(row: vec[i64], places: vec[i64], first: i64) -> i64:
+    """Make a row the next one, for the byte whose places begin at `first`; return the growth."""
+    carry: i64 = 0
+    for at in range(len(row)):
+        word = row[at]
+        grown = word & places[first + at]
+        total = word + grown + carry
+        row[at], carry = (total | (word - grown)) & _ONES, total >> _WORD_BITS
+    return carry
+
+
+def _matches(first: bytes, second: bytes, rows: vec[i64]) -> Incremental[list[_Match]]:
     """Trace the table back as Redis does, and return the matches, last first."""
     matches: list[_Match] = []
-    row_bytes = (len(second) + 7) // 8
-    i, j = len(first), len(second)
-    row = rows[i].to_bytes(row_bytes, "little")
-    length = 0
-    steps = 0
+    width = _width(second)
+    i: i64 = len(first)
+    j: i64 = len(second)
+    length: i64 = 0
+    steps: i64 = 0
     while i and j:
-        if steps > STEPS_PER_SLICE:
-            del rows[i + 1 :]
-            yield steps
-            steps = 0
         steps += 1
+        if steps > _SLICE_WORDS:
+            yield STEPS_PER_SLICE
+            steps = 0
         if first[i - 1] == second[j - 1]:
-            length += 1
-            i, j = i - 1, j - 1
-            row = rows[i].to_bytes(row_bytes, "little")
-            steps += row_bytes // BYTES_PER_STEP
+            i, j, length = i - 1, j - 1, length + 1
             continue
         if length:
-            matches.append(_Match(i, j, length))
+            matches.append((i, j, length))
             length = 0
-        if (row[(j - 1) >> 3] >> ((j - 1) & 7)) & 1:
+        if (rows[(i - 1) * width + (j - 1) // _WORD_BITS] >> ((j - 1) % _WORD_BITS)) & 1:
             j -= 1
         else:
             i -= 1
-            row = rows[i].to_bytes(row_bytes, "little")
-            steps += row_bytes // BYTES_PER_STEP
     if length:
-        matches.append(_Match(i, j, length))
+        matches.append((i, j, length))
     return matches

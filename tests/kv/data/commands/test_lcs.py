@@ -1,5 +1,7 @@
 """LCS, beside a real redis-server."""
 
+from random import Random
+
 import pytest
 from hypothesis import HealthCheck, given, settings
 
@@ -34,3 +36,12 @@ def test_long_strings_are_compared_and_longer_ones_refused(pair: Pair) -> None:
 def test_an_empty_stream_is_no_string(pair: Pair) -> None:
     pair.clear()
     pair.run([[b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM"], [b"LCS", b"s", b"s"]])
+
+
+def test_rows_of_several_words_carry_as_in_redis(pair: Pair) -> None:
+    random = Random(0)
+    for length in (61, 62, 63, 123, 124, 125, 300):
+        for letters in (b"a", b"ab", b"abcdefg\xff"):
+            first, second = (bytes(random.choices(letters, k=size)) for size in (150, length))
+            pair.run([[b"SET", b"a", first], [b"SET", b"b", second]])
+            pair.run([[b"LCS", b"a", b"b", b"IDX"], [b"LCS", b"b", b"a"]])
