@@ -94,6 +94,15 @@ MIXED = (
     *JOBS,
 )
 """Commands that are sent together. K, N, V and F are a key's number, a digit, and two values."""
+LISTINGS = (
+    "RPUSH {r}ids K; SET {r}weight:K K; SORT {r}ids BY {r}weight:* GET {r}weight:*",
+    "RPUSH {r}texts V F K; LRANGE {r}texts 0 -1",
+    "XADD {r}events * kind click page K; XRANGE {r}events - +; DUMP {r}events",
+    "GEOADD {r}places N N K; GEOSEARCH {r}places FROMLONLAT 5 5 BYRADIUS 900 km ASC WITHDIST",
+    "SCAN 0 MATCH string:*1 COUNT 50",
+    "SET {r}one F; SET {r}other V; LCS {r}one {r}other",
+)
+"""Commands whose time goes to each of many elements."""
 PHASES = (
     # operations, clients, operations in a request, rounds
     (WRITES, 1, 1, 200),
@@ -108,6 +117,7 @@ PHASES = (
     (VIEWS, 8, 1, 20),
     (JOBS, 8, 1, 30),
     (LIMITS, 32, 1, 15),
+    (LISTINGS, 4, 1, 60),
 )
 CONFIG = """
 [node]
