@@ -257,15 +257,16 @@ def test_many_positions_of_an_element_are_sent_in_short_pieces() -> None:
 
 
 def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
-    replica = Replica("x2")
-    (search,) = replica.machine.lookup(([b"XPENDING x2 g - + 100000".split()], 0))
+    replica = Replica("")
+    replica.run((b"RPUSH", b"same", *[b"x"] * 3000))
+    (search,) = replica.machine.lookup(([b"LPOS same x COUNT 0".split()], 0))
     assert isinstance(search, LongCommand)
-    pending = finish(search.executed())
-    assert isinstance(pending, PagedArray)
+    places = finish(search.executed())
+    assert isinstance(places, PagedArray)
     parts: list[Sized] = []
     replica.machine.free_with(parts.extend)
-    replica.machine.lazy_free_source(pending)
-    assert sum(map(len, parts)) == MEMBERS - 1
+    replica.machine.lazy_free_source(places)
+    assert sum(map(len, parts)) == 3000
     assert max(map(len, parts)) <= PAGE_VALUES
 
 
