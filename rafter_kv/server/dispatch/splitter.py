@@ -30,7 +30,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.server.dispatch.blocking import block
 from rafter_kv.server.dispatch.keyless import ask_groups, is_plain_write
-from rafter_kv.server.dispatch.read_only_sort import sort_read_only
+from rafter_kv.server.dispatch.read_only_sort import submit_sort
 from rafter_kv.server.front_end.connection_state import ConnectionHold
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.server.front_end.overload.control import ABANDONED
@@ -247,8 +247,8 @@ def scatter(
     is_wide = spec.find_patterns is not None and front_end.coordinator.is_needed(command)
     if (is_wide or _differ(owners)) and _becomes_transaction(spec, slot):
         slot.connection.execute_alone(slot, position, command)
-    elif spec.name == b"SORT_RO":
-        sort_read_only(front_end, owners[0], command, slot, position)
+    elif spec.find_patterns is not None:
+        submit_sort(front_end, owners[0], command, slot, position)
     else:
         _submit_small(front_end, spec, command, slot, position, owners)
     return 0

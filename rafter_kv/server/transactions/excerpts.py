@@ -147,7 +147,7 @@ class Excerpts:
         """After the first `fetch`, return further keys that a SORT is certain to look up.
 
         Without them it would have to run once just to find them missing. The search stops beyond
-        `count_max` keys.
+        `count_max` keys. If their strings decide the reply, it fetches them and sets `result`.
         """
         if self._has_foreseen or self._spec.find_patterns is None:
             return []
@@ -158,14 +158,24 @@ class Excerpts:
             return []
         names: dict[bytes, None] = {}
         source, _ = self._copied.peek(self._database, self.command[1], now_ms)
+        is_decided = reads.needs_only_strings(source)
         for keys in reads.keys_for(source):
             for key in keys:
-                if key not in self._types:
+                if is_decided or key not in self._types:
                     names[key] = None
             self._fiber.spend(len(keys))
             if len(names) > count_max:
                 break
-        return [(self._database, key) for key in names]
+        if not is_decided or self._copied.count + len(names) > count_max:
+            return [(self._database, key) for key in names]
+        wanted = [*names]
+        for at in range(0, len(wanted), _KEYS_PER_ROUND):
+            self._of_patterns(wanted[at : at + _KEYS_PER_ROUND])
+        try:
+            self.result = self._fiber.finish(reads.result(source, self._copied.strings))
+        except CommandError as error:
+            self.result = error.line
+        return []
 
     def _ask(self, commands: Iterable[list[bytes]]) -> list[Any]:
         return self._ask_in(self._database, commands)
