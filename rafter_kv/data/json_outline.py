@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from librt.vecs import append, vec
+from librt.vecs import append, extend, vec
 from mypy_extensions import i64
 
 OUTLINED_BYTES_MIN: Final = 8 << 10
@@ -54,13 +54,22 @@ class Outline:
 
     def adopt(self, other: Outline, begin: i64, end: i64, shift: i64) -> None:
         """Add the blocks of another text from `begin` to `end`, which have moved by `shift`."""
-        bounds, block = other.bounds, other.block_at(begin)
-        while block + 1 < len(bounds) and bounds[block + 1] <= end:
-            gap = bounds[block] + shift - self.bounds[len(self.summaries)]
-            if bounds[block] >= begin and (gap == 0 or gap >= BLOCK_BYTES // 2):
-                self.extend(bounds[block] + shift)
-                self._add(bounds[block + 1] + shift, other.summaries[block])
-            block += 1
+        bounds, first, last = other.bounds, other.block_at(begin), other.block_at(end)
+        if bounds[last + 1] <= end:
+            last += 1
+        while first < last:
+            gap = bounds[first] + shift - self.bounds[len(self.summaries)]
+            if bounds[first] >= begin and (gap == 0 or gap >= BLOCK_BYTES // 2):
+                break
+            first += 1
+        if first >= last:
+            return
+        self.extend(bounds[first] + shift)
+        moved = bounds[first + 1 : last + 1]
+        for at in range(len(moved)):
+            moved[at] += shift
+        self.bounds = extend(self.bounds, moved)
+        self.summaries = extend(self.summaries, other.summaries[first:last])
 
     def _add(self, end: i64, summary: i64) -> None:
         self.bounds = append(self.bounds, end)

@@ -10,6 +10,8 @@ from rafter_kv.results import CommandError
 _SHARED_BYTES_MIN: Final = 4 << 10
 _JOINED_PIECES: Final = 256
 _JOINED_BYTES_MAX: Final = 2 << 20
+_JOINED_PER_STEP: Final = 4 * BYTES_PER_STEP
+"""A join mostly reuses the memory of an earlier text, which is several times as fast as new."""
 
 
 class Output:
@@ -59,7 +61,7 @@ class Output:
                 chunk, self.size = chunk[begin - self.size :], begin
             taken.append(chunk)
         if length <= _JOINED_BYTES_MAX:
-            yield length // BYTES_PER_STEP
+            yield length // _JOINED_PER_STEP
             return b"".join(taken[::-1])
         assembly = Assembly(length)
         while taken:
