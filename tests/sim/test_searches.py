@@ -26,7 +26,7 @@ def test_every_search_sees_one_state_while_slots_move_under_faults() -> None:
 
 
 def test_a_search_in_portions_sees_one_state_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"INLINE_BUDGET": 24, "PORTION_SECONDS": -1, "HOLD_SECONDS": 0}.items():
+    for name, value in {"PORTION_COST_MIN": 24, "PORTION_SECONDS": -1, "HOLD_SECONDS": 0}.items():
         monkeypatch.setattr(portions, name, value)
     runs = [run_seed(seed, plan_of) for seed in range(1, 1 + scaled(1, 20))]
     assert [run.violation for run in runs if run.violation] == []

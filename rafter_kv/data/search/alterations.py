@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from rafter_core.slices import Incremental
+from rafter_kv.data.search.language.query import Node, Query, Target
 from rafter_kv.data.search.language.query_parser import parse_query
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.schema import Definition, schema_of
@@ -25,6 +26,15 @@ def suffices(earlier: Definition, present: Definition, command: Arguments) -> In
         return False
     wanted = yield from parse_query(request, new)
     try:
-        return wanted == (yield from parse_query(request, old))
+        return _shape_of(wanted) == _shape_of((yield from parse_query(request, old)))
     except (CommandError, RecursionError):
         return False
+
+
+def _shape_of(part: object) -> object:
+    """Return a part of a query as values that can be compared."""
+    if isinstance(part, Node | Query | Target):
+        return type(part), _shape_of(part.__getstate__())
+    if isinstance(part, dict):
+        return {name: _shape_of(each) for name, each in part.items()}
+    return [*map(_shape_of, part)] if isinstance(part, tuple) else part

@@ -91,17 +91,29 @@ def loading(
 
     With `is_typed`, a number is a float. Raises CommandError for an invalid path.
     """
-    field = schema.fields.get(source)
     if not isinstance(content, Document):
-        name = source if field is None else field.source
-        text = content.get(name) if isinstance(content, dict) else content.get_at(name, now_ms)
-        is_number = is_typed and field is not None and field.kind is Kind.NUMERIC
-        return number_of(text) if is_number and text is not None else text
+        return field_of(content, schema, source, now_ms, is_typed)
+    field = schema.fields.get(source)
     if field is None and not source.startswith(ROOT):
         return None
     path = parse_path(source if field is None else field.source)
     nodes = yield from select(path, (yield from content.text()))
     return (yield from value_of(nodes[0], is_typed)) if nodes else None
+
+
+def field_of(
+    content: dict[bytes, bytes] | HashValue,
+    schema: Schema,
+    source: bytes,
+    now_ms: int,
+    is_typed: bool,
+) -> bytes | float | None:
+    """Do as `loading` for a hash."""
+    field = schema.fields.get(source)
+    name = source if field is None else field.source
+    text = content.get(name) if isinstance(content, dict) else content.get_at(name, now_ms)
+    is_number = is_typed and field is not None and field.kind is Kind.NUMERIC
+    return number_of(text) if is_number and text is not None else text
 
 
 def value_of(node: Node, is_typed: bool) -> Incremental[bytes | float | None]:

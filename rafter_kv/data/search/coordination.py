@@ -12,18 +12,11 @@ from rafter_core.features import (
     FEATURE_LEVEL,
     STOP_WORDS_LEVEL,
 )
-from rafter_core.slices import Incremental
+from rafter_core.slices import Incremental, as_list
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, SEEK_STOP_WORDS, Request
 from rafter_kv.data.search.language.schema import schema_of
-from rafter_kv.data.search.parts import (
-    Summary,
-    decode,
-    decode_details,
-    encode,
-    summed,
-    unpack_parts,
-)
+from rafter_kv.data.search.parts import decode, encode, summed, unpack_parts
 from rafter_kv.data.search.protocol import (
     ALONE,
     ANSWER,
@@ -44,6 +37,7 @@ from rafter_kv.data.search.protocol import (
 )
 from rafter_kv.data.search.results.information import information, tag_values
 from rafter_kv.data.search.results.replies import BOTH, replying, whole
+from rafter_kv.data.search.summaries import Summary, decode_details
 from rafter_kv.results import SET, Arguments, CommandError, Result
 
 _DIFFERENT: Final = (
@@ -94,10 +88,11 @@ def searching(
 
     Raises CommandError. Under TICKETS that may be OUTDATED, and the caller has to try again.
     """
-    request = None if command[0] in (INFO, LIST, TAGVALS) else Request(command)
-    results = yield from _gathering(groups, command, request, grants)
+    words = as_list(command)
+    request = None if words[0] in (INFO, LIST, TAGVALS) else Request(words)
+    results = yield from _gathering(groups, words, request, grants)
     groups.is_answering = True
-    return (yield from _concluding(groups, command, request, results, protocol))
+    return (yield from _concluding(groups, words, request, results, protocol))
 
 
 def releasing(groups: Groups) -> Incremental[None]:
@@ -108,15 +103,16 @@ def releasing(groups: Groups) -> Incremental[None]:
 
 
 def _gathering(
-    groups: Groups, command: Arguments, request: Request | None, grants: bytes
+    groups: Groups, command: list[bytes], request: Request | None, grants: bytes
 ) -> Incremental[list[Result]]:
     name = command[0]
     has_portions = groups.can_resume and name != INFO
     prefix = IN_PORTIONS if has_portions else b""
     if request is not None:
-        rules = [APPROXIMATE if groups.may_approximate else REVISED]
-        rules += [SEEK_STOP_WORDS] if groups.level >= STOP_WORDS_LEVEL else []
-        command = [*command[:3], *rules, *command[3:]]
+        command = command.copy()
+        command.insert(3, APPROXIMATE if groups.may_approximate else REVISED)
+        if groups.level >= STOP_WORDS_LEVEL:
+            command.insert(4, SEEK_STOP_WORDS)
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER
@@ -134,7 +130,7 @@ def _gathering(
 
 def _concluding(
     groups: Groups,
-    command: Arguments,
+    command: list[bytes],
     request: Request | None,
     results: list[Result],
     protocol: int,
@@ -199,8 +195,6 @@ def _asking(
 def _resuming(groups: Groups, results: list[Result]) -> Incremental[list[Result]]:
     """Replace the results that are PENDING. After an error in any group, they are left out."""
     names = [*map(_pending_name, results)]
-    if not any(names):
-        return results
     groups.suspended = names
     while any(names) and sum([isinstance(each, str) for each in results]) == sum(map(bool, names)):
         more = yield from groups.asking(_about(RESUME, names))
@@ -228,16 +222,17 @@ def _answers(
     groups: Groups, command: Arguments, results: list[Result]
 ) -> Incremental[list[list[bytes]]]:
     """Return the strings of each group's result, if all have used the same definition."""
-    results = yield from _resuming(groups, results)
+    if any(_pending_name(result) for result in results):
+        results = yield from _resuming(groups, results)
     errors = [result for result in results if isinstance(result, str)]
     if errors:
         line = next((each for each in errors if each != OUTDATED), OUTDATED)
         is_unknown = command[0] == INFO and line.endswith(NO_SUCH_INDEX)
         raise CommandError(UNKNOWN_TO_INFO if is_unknown else line)
-    answers: list[Any] = []
+    answers: list[list[bytes]] = []
     for result in results:
-        answer = yield from whole(result)
+        answer: Any = yield from whole(result)
         answers.append(answer)
-    if len({words[0] for words in answers}) > 1:
+    if any(words[0] != answers[0][0] for words in answers):
         raise CommandError(OUTDATED if groups.isolation is Isolation.TICKETS else _DIFFERENT)
     return [words[1:] for words in answers]

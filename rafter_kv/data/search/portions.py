@@ -12,27 +12,29 @@ from __future__ import annotations
 
 import math
 import secrets
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, final
 
 from rafter_core.slices import STEPS_PER_SLICE, Incremental
-from rafter_kv.costs import INLINE_BUDGET
+from rafter_kv.costs import INLINE_BUDGET, keeping_result
 from rafter_kv.data.search.protocol import CROWDED, DISTURBED, OUTDATED, PENDING
 from rafter_kv.data.search.resources import Account
 
 if TYPE_CHECKING:
     from rafter_kv.data.search.indexing.follower import Follower
 
-PORTION_SECONDS: Final = 0.05
-HOLD_SECONDS: Final = 1.0
+# Tests change the constants that are not `Final`, also in a compiled build.
+PORTION_SECONDS = 0.05
+PORTION_COST_MIN = INLINE_BUDGET
+HOLD_SECONDS = 1.0
 """For all searches together that run between two entries without a break."""
 KEPT_SECONDS: Final = 10.0
 """A search that is not resumed for this long is dropped."""
-SEARCHES_MAX: Final = 32
-COPIED_BYTES_MAX: Final = 64 << 20
+SEARCHES_MAX = 32
+COPIED_BYTES_MAX = 64 << 20
 """The documents that the suspended searches have copied. Further ones are read at once."""
 
 
+@final
 class Reading:
     """What one search depends on. It may copy documents of `room_bytes`, to read them later."""
 
@@ -87,34 +89,38 @@ class Reading:
             self._pinned.pop().readers -= 1
 
 
-@dataclass(slots=True)
+@final
 class _Run:
-    reading: Reading
-    work: Incremental[list[bytes]]
-    answer: list[bytes] | None = None
-    seconds: float = 0.0
-    """When it last ran."""
-    refusal: str = CROWDED
-    """Its error if it is disturbed."""
-    is_stopped: bool = False
+    def __init__(self, reading: Reading, work: Incremental[list[bytes]]) -> None:
+        self.reading = reading
+        self._answers: list[list[bytes]] = []
+        self._work, self._steps = work, keeping_result(work, self._answers)
+        self.seconds = 0.0
+        """When it last ran."""
+        self.refusal = DISTURBED if reading.is_locked else CROWDED
+        """Its error if it is disturbed."""
+        self.is_stopped = False
+
+    @property
+    def answer(self) -> list[bytes] | None:
+        return self._answers[0] if self._answers else None
 
     def advance(self, cost_min: int) -> int:
         """Work for at least one step, and until the `answer` or this cost; return the cost."""
         cost = 0
-        try:
-            cost += next(self.work)
-            while cost < cost_min:
-                cost += next(self.work)
-        except StopIteration as end:
-            self.answer = end.value
+        for spent in self._steps:
+            cost += spent
+            if cost >= cost_min:
+                break
         return cost
 
     def stop(self) -> None:
         self.is_stopped = True
-        self.work.close()
+        self._work.close()
         self.reading.detach()
 
 
+@final
 class Portions:
     """The suspended searches. A portion returns the answer, or an error such as PENDING."""
 
@@ -140,14 +146,14 @@ class Portions:
         now_seconds = self._account.host.now_seconds()
         if entry != self._held_entry or now_seconds > self._held_until + PORTION_SECONDS:
             self._held_entry, self._held_since = entry, now_seconds
-        run = _Run(reading, work, refusal=DISTURBED if reading.is_locked else CROWDED)
+        run = _Run(reading, work)
         try:
             if (yield from self._running(run, self._held_since + HOLD_SECONDS)) > HOLD_SECONDS / 4:
                 run.refusal = DISTURBED  # it had its share, so another attempt would not help
         finally:
             self._held_until = self._account.host.now_seconds()
-        if run.answer:
-            return run.answer
+        if answer := run.answer:
+            return answer
         if len(self._runs) >= SEARCHES_MAX:
             run.stop()
             return CROWDED
@@ -195,16 +201,16 @@ class Portions:
 
     def _running(self, run: _Run, held_until: float) -> Incremental[float]:
         """Run a portion; return how long it read indexes. Others may run whenever it yields."""
-        now_seconds, reading = self._account.host.now_seconds, run.reading
+        host, reading = self._account.host, run.reading
         seconds, read_seconds, total, others = 0.0, 0.0, 0, -1
-        first_seconds = now_seconds() if reading.is_locked else 0.0
+        first_seconds = host.now_seconds() if reading.is_locked else 0.0
         while run.answer is None:
             if others != len(self._runs):
-                copies = [each.reading.copied_bytes for each in self._runs.values()]
-                reading.room_bytes, others = COPIED_BYTES_MAX - sum(copies), len(copies)
-            began_seconds = now_seconds()
-            cost = run.advance(min(STEPS_PER_SLICE, INLINE_BUDGET))
-            step_seconds = now_seconds() - began_seconds
+                copied = sum(each.reading.copied_bytes for each in self._runs.values())
+                reading.room_bytes, others = COPIED_BYTES_MAX - copied, len(self._runs)
+            began_seconds = host.now_seconds()
+            cost = run.advance(min(STEPS_PER_SLICE, PORTION_COST_MIN))
+            step_seconds = host.now_seconds() - began_seconds
             seconds += step_seconds
             read_seconds += step_seconds if reading.has_pins else 0.0
             total += cost
@@ -212,6 +218,6 @@ class Portions:
             may_stop = reading.is_detached or began_seconds >= held_until
             if reading.is_locked:  # others also wait while the shard serves its other groups
                 may_stop, seconds = True, began_seconds + step_seconds - first_seconds
-            if may_stop and seconds > PORTION_SECONDS and total > INLINE_BUDGET:
+            if may_stop and seconds > PORTION_SECONDS and total > PORTION_COST_MIN:
                 break
         return read_seconds

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from xxhash import xxh3_64_digest
 
-from rafter_core.slices import Incremental
+from rafter_core.sessions.session import kept_bytes
+from rafter_core.slices import Incremental, as_list
 from rafter_kv.data.search.alterations import suffices
 from rafter_kv.data.search.catalog import resolve
 from rafter_kv.data.search.cleanup import ending_with
@@ -35,7 +36,7 @@ from rafter_kv.data.search.resources import Account
 from rafter_kv.data.search.scanning import Scan
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.state.kinds.indexes import INDEXES
-from rafter_kv.results import Arguments, CommandError, PagedArray, Result
+from rafter_kv.results import Arguments, CommandError, PagedArray, Result, needs_pages
 
 if TYPE_CHECKING:
     from rafter_kv.data.search.indexing.follower import Follower
@@ -52,26 +53,29 @@ class Source(NamedTuple):
 
 
 def serving(
-    sources: Sequence[Source], request: Arguments, now_ms: int, is_locked: bool
+    sources: list[Source], request: Arguments, now_ms: int, is_locked: bool
 ) -> Incremental[Result]:
     """Answer a request. The first source has the definitions. Raises CommandError.
 
     If the group `is_locked` by the caller, which cannot ask again, it waits for the libraries.
     """
-    step, grants, context, *command = request[1:]
+    words = as_list(request)
+    step, grants, context, command = words[1], words[2], words[3], words[4:]
     if step in (RESUME, RELEASE, WAITERS):
         return (yield from _following_up(sources[-1].keyspace, step, context, is_locked))
     if command[0] == LIST:
         return [b"", encode(sorted(INDEXES.of(sources[0].keyspace)))]
     name, definition = resolve(sources[0].keyspace, command[1])
-    check_grants(grants, schema_of(definition).prefixes)
+    if grants:
+        check_grants(grants, schema_of(definition).prefixes)
     if step == CHECK:
         return [b""]
-    if not (LIBRARIES.is_loaded or LIBRARIES.failure or is_locked):
-        LIBRARIES.start()
-        return LOADING
-    yield from LIBRARIES.loading()
-    *above, (keyspace, shadowed) = sources
+    if not LIBRARIES.is_loaded:
+        if not (LIBRARIES.failure or is_locked):
+            LIBRARIES.start()
+            return LOADING
+        yield from LIBRARIES.loading()
+    above, (keyspace, shadowed) = sources[:-1], sources[-1]
     has_changes = bool(shadowed) or any(
         each.key_count or INDEXES.of(each) != INDEXES.of(keyspace) for each, _ in above
     )
@@ -80,7 +84,7 @@ def serving(
         sources = [source for source in sources if source.keyspace.key_count] or sources[:1]
     else:
         sources = sources[-1:]
-    answering = _answering(sources, name, definition, request, now_ms, reading)
+    answering = _answering(sources, name, definition, words, now_ms, reading)
     work = ending_with(answering, reading.detach)
     if step.startswith(IN_PORTIONS) and keyspace.on_miss is None:
         portions = index_set_of(keyspace).portions
@@ -103,25 +107,24 @@ def _following_up(
 
 
 def _result(answer: list[bytes] | str) -> Result:
-    if isinstance(answer, str):
-        return answer
+    if isinstance(answer, str) or not needs_pages(len(answer), kept_bytes(answer)):
+        return cast("Result", answer[:])  # a suspended search keeps its own
     words = PagedArray()
-    words.extend([*answer])
+    words.extend(answer)
     return words.result()
 
 
 def _answering(
-    sources: Sequence[Source],
+    sources: list[Source],
     name: bytes,
     definition: Definition,
-    request: Arguments,
+    request: list[bytes],
     now_ms: int,
     reading: Reading,
 ) -> Incremental[list[bytes]]:
     from rafter_kv.data.search.evaluation.steps import Steps
 
-    step, _, context, *command = request[1:]
-    host = index_set_of(sources[-1].keyspace).account.host
+    step, context, command = request[1], request[3], request[4:]
     try:
         pairs = _followed(sources, name, definition)
         if refusal := (yield from _pinning(name, pairs, reading)):
@@ -140,7 +143,7 @@ def _answering(
         raise
     except Exception as error:  # noqa: BLE001 - a search changes nothing
         reason = f"could not be searched because of {describe(error)}"
-        host.report(name, reason, error)
+        index_set_of(sources[-1].keyspace).account.host.report(name, reason, error)
         raise CommandError(f"-ERR the index {reason}") from None
 
 
@@ -184,21 +187,24 @@ def _refusal(name: bytes, pairs: list[tuple[Follower, Source]]) -> str:
 
 
 def _followed(
-    sources: Sequence[Source], name: bytes, definition: Definition
+    sources: list[Source], name: bytes, definition: Definition
 ) -> list[tuple[Follower, Source]]:
     """Return each source with its follower; a throwaway one if it lacks the definition."""
-    from rafter_kv.data.search.indexing.follower import Follower
-
     pairs = []
     for source in sources:
         indexes = index_set_of(source.keyspace)
-        if definition in indexes.followers or definition in INDEXES.of(source.keyspace).values():
+        follower = indexes.followers.get(definition)
+        if follower is None and definition in INDEXES.of(source.keyspace).values():
             follower = indexes.follower(name, definition)
-        else:
-            account = Account(indexes.account.host)
-            follower = Follower(name, schema_of(definition), Scan(account.add), account)
-        pairs.append((follower, source))
+        pairs.append((follower or _throwaway(name, definition, indexes), source))
     return pairs
+
+
+def _throwaway(name: bytes, definition: Definition, indexes: IndexSet) -> Follower:
+    from rafter_kv.data.search.indexing.follower import Follower
+
+    account = Account(indexes.account.host)
+    return Follower(name, schema_of(definition), Scan(account.add), account)
 
 
 @lru_cache(maxsize=256)

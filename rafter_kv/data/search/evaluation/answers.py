@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from typing import final
 
 import numpy as np
+from librt.vecs import vec
+from mypy_extensions import u32
 from pyroaring import BitMap
 
 from rafter_core.slices import Incremental
@@ -13,10 +16,10 @@ from rafter_kv.data.search.evaluation.highlighting import Highlighter
 from rafter_kv.data.search.evaluation.loading import Loader
 from rafter_kv.data.search.evaluation.matching import Matcher, bounded
 from rafter_kv.data.search.evaluation.paging import Pager, distances_to
-from rafter_kv.data.search.evaluation.ranking import Values, ranking, unranked, values_of
+from rafter_kv.data.search.evaluation.ranking import Ranked, ranking, ranking_by_field, unranked
 from rafter_kv.data.search.evaluation.scoring import Scorer
 from rafter_kv.data.search.evaluation.views import View
-from rafter_kv.data.search.indexing.arrays import Array, as_array
+from rafter_kv.data.search.indexing.arrays import as_numbers, bitmap_of, zeros
 from rafter_kv.data.search.indexing.history import Change
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.language.arguments import error, shown
@@ -33,6 +36,7 @@ from rafter_kv.data.search.parts import (
 from rafter_kv.data.search.portions import Reading
 
 
+@final
 class Search:
     """One request on the views of one group. Every method may raise CommandError."""
 
@@ -41,7 +45,7 @@ class Search:
         request: Request,
         query: Query,
         schema: Schema,
-        views: Sequence[View],
+        views: list[View],
         now_ms: int,
         reading: Reading,
     ) -> None:
@@ -75,7 +79,7 @@ class Search:
         for matcher in self._matchers if self._is_scored else ():
             measured = yield from bounded(self._scorer.measuring(matcher))
             found.append(measured)
-        return summed(found)
+        return found[0] if len(found) == 1 else summed(found)
 
     def answering(self, statistics: Statistics | None) -> Incremental[list[Part]]:
         """Return the parts, given the statistics of all groups; None if there is no other group.
@@ -86,8 +90,8 @@ class Search:
         if statistics is None and not is_alone:
             statistics = yield from self.measuring()
         parts: list[Part] = []
-        for view, matcher in zip(self._views, self._matchers, strict=True):
-            part = yield from self._part(view, matcher, statistics, is_alone)
+        for at, view in enumerate(self._views):
+            part = yield from self._part(view, self._matchers[at], statistics, is_alone)
             parts.append(part)
         return parts
 
@@ -119,9 +123,13 @@ class Search:
     ) -> Incremental[Part]:
         request, query = self._request, self._query
         found = yield from bounded(matcher.matching(query.root, view.visible))
-        known: dict[bytes, Array] = {}
+        numbers = vec[u32]()
+        known: dict[bytes, vec[float]] = {}
         if query.nearest is not None:
-            numbers, known[query.nearest.name] = yield from self._nearest(matcher, found)
+            numbers = yield from self._nearest(matcher, found, known)
+            found = (
+                bitmap_of(numbers) if self._is_scored or request.sorted_by is not None else found
+            )
             total, nearest = len(numbers), query.count
         else:
             total, nearest = len(found), None
@@ -139,58 +147,85 @@ class Search:
         if skipped == end:
             return Part(total, skipped, nearest, [])
         if query.nearest is None:
-            numbers = as_array(found)
-        scores = yield from self._scores(matcher, statistics, numbers)
+            numbers = as_numbers(found)
+        scores = yield from self._scores(matcher, statistics, found, numbers)
         keys = view.index.keys
-        values: Values = -scores
-        if request.sorted_by is not None:
-            values = yield from self._sort_values(view, matcher, request.sorted_by, numbers, known)
         seconds: dict[int, Rank] = {}
         if is_reordered:
-            again = yield from ranking(keys, numbers, values, total, request.is_descending)
+            again = yield from self._sorting(view, matcher, found, numbers, known, total)
             seconds = {at: (flag, value) for flag, value, _, at in again}
         if query.nearest is not None:
             ranked = yield from ranking(keys, numbers, known[query.nearest.name], end, False)
         elif request.pipeline is not None and not request.pipeline.depends_on_order:
             ranked = yield from unranked(keys, numbers)
+        elif request.sorted_by is None:
+            ranked = yield from ranking(keys, numbers, _negated(scores), end, False)
         else:
-            ranked = yield from ranking(keys, numbers, values, end, request.is_descending)
+            ranked = yield from self._sorting(view, matcher, found, numbers, known, end)
         pages = yield from self.pager.taking(
             view, matcher, ranked[skipped:], numbers, scores, seconds, known
         )
-        return Part(
-            total, skipped, nearest, pages, float(scores.max()) if self._is_normalized else 0.0
-        )
+        best = _highest(scores) if self._is_normalized else 0.0
+        return Part(total, skipped, nearest, pages, best)
 
     def _scores(
-        self, matcher: Matcher, statistics: Statistics | None, numbers: Array
-    ) -> Incremental[Array]:
+        self, matcher: Matcher, statistics: Statistics | None, found: BitMap, numbers: vec[u32]
+    ) -> Incremental[vec[float]]:
         """Return the scores, or zeros if they neither show nor rank. No statistics mean alone."""
         is_only_match = statistics is None and len(numbers) == 1
         if not self._is_scored or (is_only_match and not self._request.has_scores):
-            return np.zeros(len(numbers))
+            return zeros(len(numbers))
         if statistics is None:
             statistics = yield from self.measuring()
-        return (yield from bounded(self._scorer.scoring(matcher, statistics, numbers)))
+        return (yield from bounded(self._scorer.scoring(matcher, statistics, found, numbers)))
 
-    def _nearest(self, matcher: Matcher, found: BitMap) -> Incremental[tuple[Array, Array]]:
-        """Return the ascending numbers of the nearest documents, and their distances."""
-        assert self._query.nearest is not None
-        count = self._query.count
-        numbers, distances = yield from matcher.nearest(self._query.nearest, found, count)
+    def _nearest(
+        self, matcher: Matcher, found: BitMap, known: dict[bytes, vec[float]]
+    ) -> Incremental[vec[u32]]:
+        """Return the ascending numbers of the nearest documents, and make their distances known."""
+        target, count = self._query.nearest, self._query.count
+        assert target is not None
+        near, far = yield from matcher.nearest(target, found, count)
+        numbers, distances = vec[u32](near.astype(np.uint32)), vec[float](far)
         if len(numbers) > count:
             ranked = yield from ranking(matcher.index.keys, numbers, distances, count, False)
-            positions = np.sort([at for _, _, _, at in ranked])
-            numbers, distances = numbers[positions], distances[positions]
+            kept = np.sort([at for _, _, _, at in ranked])
+            numbers, distances = vec[u32](near[kept].astype(np.uint32)), vec[float](far[kept])
         if len(numbers) == count:
-            self._horizon = min(self._horizon, float(distances.max(initial=-math.inf)))
-        return numbers, distances
+            self._horizon = min(self._horizon, _highest(distances))
+        known[target.name] = distances
+        return numbers
 
-    def _sort_values(
-        self, view: View, matcher: Matcher, name: bytes, numbers: Array, known: dict[bytes, Array]
-    ) -> Incremental[Values]:
-        if name in self._targets:
-            if name not in known:
-                known[name] = yield from distances_to(matcher, self._targets[name], numbers)
-            return known[name]
-        return values_of(view, self._schema.fields[name], numbers, self._now_ms)
+    def _sorting(
+        self,
+        view: View,
+        matcher: Matcher,
+        found: BitMap,
+        numbers: vec[u32],
+        known: dict[bytes, vec[float]],
+        count: int,
+    ) -> Incremental[list[Ranked]]:
+        """Return the first documents in the order of SORTBY."""
+        name, is_descending = self._request.sorted_by, self._request.is_descending
+        assert name is not None
+        if name not in self._targets:
+            field, now_ms = self._schema.fields[name], self._now_ms
+            work = ranking_by_field(view, field, found, numbers, count, is_descending, now_ms)
+            return (yield from work)
+        if name not in known:
+            known[name] = yield from distances_to(matcher, self._targets[name], numbers)
+        return (yield from ranking(view.index.keys, numbers, known[name], count, is_descending))
+
+
+def _highest(values: vec[float]) -> float:
+    highest = -math.inf
+    for value in values:
+        highest = max(highest, value)
+    return highest
+
+
+def _negated(values: vec[float]) -> vec[float]:
+    negated = zeros(len(values))
+    for at in range(len(values)):
+        negated[at] = -values[at]
+    return negated

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, final
 
-import numpy as np
+from librt.vecs import vec
+from mypy_extensions import u16, u32
 
-from rafter_core.slices import Incremental
-from rafter_kv.data.search.evaluation.loading import Loader
-from rafter_kv.data.search.indexing.arrays import Array, cost_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.data.search.evaluation.loading import Column, Loader
+from rafter_kv.data.search.indexing.arrays import as_numbers, bitmap_of, cost_of, place_of
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.row_columns import NumericColumn
 from rafter_kv.data.search.indexing.value_codes import IN_COLUMN, MISSING, UNKNOWN, VALUE_BYTES_MAX
 
-_ROW_BYTES_MAX: Final = 4096
+_ROW_BYTES_MAX = 4096
 _VALUE_COST: Final = 8
 
 
+@final
 class Columns:
     """The values of a loader in one index, if that `has_all` of its fields."""
 
@@ -26,31 +28,45 @@ class Columns:
         self.has_all = (
             loader.fields is not None
             and all(field.position in index.codes for field in fields.values())
-            and sum([len(name) + VALUE_BYTES_MAX for name in fields]) <= _ROW_BYTES_MAX
+            and sum(len(name) + VALUE_BYTES_MAX for name in fields) <= _ROW_BYTES_MAX
         )
         self._values: dict[bytes, dict[int, bytes | float | None]] = {
             name: {MISSING: None, UNKNOWN: None} for name in fields
         }
 
-    def taking(self, numbers: Array) -> Incremental[tuple[dict[bytes, list[Any]], list[int]]]:
-        """Return the documents' values by name, and the positions of those that must be read."""
-        columns: dict[bytes, list[Any]] = {}
-        is_unknown = np.zeros(len(numbers), bool)
+    def taking(self, numbers: vec[u32]) -> Incremental[tuple[list[Column], list[int]]]:
+        """Return the documents' values, and the positions of those that must be read."""
+        columns: list[Column] = []
+        unknown: set[int] = set()
+        cost = 0
         for name, field in self._fields.items():
             kept, column = self._index.codes[field.position], self._index.columns[field.position]
-            codes = kept.of(numbers)
-            is_unknown |= codes == UNKNOWN
+            codes, known = kept.of(numbers), self._values[name]
+            for at in range(len(codes)):
+                if int(codes[at]) == UNKNOWN:
+                    unknown.add(int(at))
             if isinstance(column, NumericColumn):
-                positions = np.flatnonzero(codes == IN_COLUMN)
-                positions = positions[numbers[positions].argsort()]
-                found = np.full(len(numbers), None)
-                found[positions] = column.firsts(numbers[positions])
-                columns[name] = found.tolist()
+                columns.append((name, _numbers_in(column, numbers, codes)))
             else:
-                values, listed = self._values[name], codes.tolist()
-                for code in {*listed}.difference(values):
-                    values[code] = yield from self._loader.converting(name, kept.values[code])
-                    yield _VALUE_COST
-                columns[name] = [*map(values.__getitem__, listed)]
+                listed = [int(code) for code in codes]
+                for code in {*listed}.difference(known):
+                    known[code] = yield from self._loader.converting(name, kept.values[code])
+                    cost += _VALUE_COST
+                    if cost >= STEPS_PER_SLICE:
+                        yield cost
+                        cost = 0
+                columns.append((name, [known[code] for code in listed]))
             yield cost_of(32 * len(numbers))
-        return columns, np.flatnonzero(is_unknown).tolist()
+        return columns, sorted(unknown)
+
+
+def _numbers_in(column: NumericColumn, numbers: vec[u32], codes: vec[u16]) -> list[Any]:
+    """Return the values of documents in any order; None unless their code is IN_COLUMN."""
+    some = vec[u32]([numbers[at] for at in range(len(codes)) if int(codes[at]) == IN_COLUMN])
+    ascending = as_numbers(bitmap_of(some))
+    firsts = column.firsts(ascending)
+    values: list[Any] = [None] * len(codes)
+    for at in range(len(codes)):
+        if int(codes[at]) == IN_COLUMN:
+            values[at] = firsts[place_of(ascending, int(numbers[at]), 0)]
+    return values

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from rafter_kv.data.search.evaluation.views import View
 from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
-from rafter_kv.data.search.parts import Details
+from rafter_kv.data.search.summaries import Details
 
 
 def details_of(indexes: Sequence[Index], views: Sequence[View] = ()) -> Details:

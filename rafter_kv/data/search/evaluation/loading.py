@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final, TypeAlias, final
 
 from rafter_core.slices import Incremental
 from rafter_kv.data.json.nodes import root_of
@@ -11,6 +11,7 @@ from rafter_kv.data.search.contents import (
     Content,
     Loaded,
     content_at,
+    field_of,
     loading,
     loading_all,
     value_of,
@@ -26,10 +27,14 @@ from rafter_kv.data.search.parts import check_size
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.document import Document
 
+Column: TypeAlias = tuple[bytes, list[Any]]
+"""A name, and its value in each of several documents; None where one lacks it."""
+
 _NAME_BYTES_MAX: Final = 64
 """Each row repeats the names, so with more the size of a page has to be watched."""
 
 
+@final
 class Loader:
     """The values that one request wants. Raises CommandError if it names an unknown property."""
 
@@ -66,32 +71,36 @@ class Loader:
         self._reads_content = self._is_whole or bool(sources)
         self.wants_only_distances = (
             not self._is_whole
-            and targets.issuperset(wanted.values())
-            and sum(map(len, wanted)) <= _NAME_BYTES_MAX
+            and all(source in targets for source in wanted.values())
+            and sum(len(name) for name in wanted) <= _NAME_BYTES_MAX
         )
         """Whether `distance_columns` has all values, as for NOCONTENT."""
         self.fields: dict[bytes, Field] | None = None
         """By name, the wanted fields, if an aggregation wants nothing else."""
-        are_fields = len(sources) == len(wanted) and schema.fields.keys() >= {*sources}
-        if self._is_typed and are_fields and not self._is_whole:
+        is_plain = self._is_typed and not self._is_whole and len(sources) == len(wanted)
+        if is_plain and all(source in schema.fields for source in sources):
             self.fields = {name: schema.fields[source] for name, source in wanted.items()}
-        paths = {
-            source: schema.fields[source].source if source in schema.fields else source
-            for source in (sources if schema.is_json else ())
-            if source in schema.fields or source.startswith(ROOT)
-        }
-        self._places = {source: at for at, source in enumerate(paths)}
-        self._paths = JsonFields(paths.values()) if paths else None
+        self._places: dict[bytes, int] = {}
+        self._paths: JsonFields | None = None
+        if schema.is_json:
+            paths = {
+                source: schema.fields[source].source if source in schema.fields else source
+                for source in sources
+                if source in schema.fields or source.startswith(ROOT)
+            }
+            self._places = {source: at for at, source in enumerate(paths)}
+            self._paths = JsonFields(paths.values()) if paths else None
 
     def content_at(self, keyspace: KeySpace, key: bytes, now_ms: int) -> Content | None:
         """Return the value of a key, if `loading` needs it."""
         return content_at(keyspace, key, self._schema, now_ms) if self._reads_content else None
 
-    def distance_columns(
-        self, distances: dict[bytes, list[float]]
-    ) -> dict[bytes, list[bytes | float | None]]:
-        """Return the values of several documents by name, if it `wants_only_distances`."""
-        return {name: [*map(self._printed, distances[source])] for name, source in self._wanted}
+    def distance_columns(self, distances: dict[bytes, list[float]]) -> list[Column]:
+        """Return the values of several documents, if it `wants_only_distances`."""
+        return [
+            (name, [self._printed(each) for each in distances[source]])
+            for name, source in self._wanted
+        ]
 
     def _printed(self, distance: float) -> bytes | float | None:
         if distance != distance:
@@ -115,7 +124,7 @@ class Loader:
         value: bytes | float | None
         size_bytes = 0
         for name, source in self._wanted:
-            if source in distances:
+            if distances and source in distances:
                 value = self._printed(distances[source])
             elif source == KEY:
                 value = key
@@ -127,9 +136,11 @@ class Loader:
                 if isinstance(value, bytes):  # each is a copy
                     size_bytes += len(value)
                     check_size(size_bytes=size_bytes)
-            elif content is not None:
+            elif isinstance(content, Document):
                 value = yield from loading(content, schema, source, now_ms, self._is_typed)
-                if name in self._folded and isinstance(value, bytes):
+            elif content is not None:
+                value = field_of(content, schema, source, now_ms, self._is_typed)
+                if self._is_typed and name in self._folded and isinstance(value, bytes):
                     value = folded(value)
             else:
                 value = None

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections import deque
-from typing import Any, Final
+from typing import Final, final
 
-import numpy as np
+from librt.vecs import vec
+from mypy_extensions import u32
 
 from rafter_core.slices import Incremental
 from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.search.contents import Loaded
 from rafter_kv.data.search.evaluation.columns import Columns
 from rafter_kv.data.search.evaluation.highlighting import Highlighter
-from rafter_kv.data.search.evaluation.loading import Loader
+from rafter_kv.data.search.evaluation.loading import Column, Loader
 from rafter_kv.data.search.evaluation.matching import Matcher, bounded
 from rafter_kv.data.search.evaluation.ranking import Ranked, spread
 from rafter_kv.data.search.evaluation.views import View
-from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap
+from rafter_kv.data.search.indexing.arrays import array_of, as_numbers, bitmap_of, place_of
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.query import Target
 from rafter_kv.data.search.parts import PAGE_BYTES, PAGE_ROWS, Rank, check_size, encode
@@ -28,37 +28,35 @@ _ROWS_PER_YIELD: Final = 16
 _FIELDS_MAX: Final = 100_000
 _VALUE_BYTES: Final = 16
 _OBJECT_BYTES: Final = 100
+_NO_DISTANCES: Final[dict[bytes, float]] = {}
 
 
+@final
 class _Batch:
     """Some hits, for the `pages` of a part. Each has its values in `documents` or in `columns`."""
 
     def __init__(
-        self,
-        pages: list[bytes],
-        ranked: list[Ranked],
-        scores: list[float],
-        seconds: dict[int, Rank],
+        self, pages: list[bytes], ranked: list[Ranked], scores: vec[float], seconds: dict[int, Rank]
     ) -> None:
         self.pages, self.ranked, self.scores, self.seconds = pages, ranked, scores, seconds
         self.distances: dict[bytes, list[float]] = {}
-        self.columns: dict[bytes, list[Any]] = {}
-        self.documents: dict[int, Document | Loaded] = {}
-        self.loaded_bytes = 0
-        """The size of the `documents` that are loaded."""
+        self.columns: list[Column] = []
+        self.documents: list[Document | Loaded | None] = [None] * len(ranked)
 
     def distances_of(self, row: int) -> dict[bytes, float]:
-        return {name: each[row] for name, each in self.distances.items()} if self.distances else {}
+        if not self.distances:
+            return _NO_DISTANCES
+        return {name: each[row] for name, each in self.distances.items()}
 
-    def rows(self) -> list[Loaded]:
-        rows: list[Loaded] = [{} for _ in self.ranked]
-        for name, values in self.columns.items():
-            for row, value in zip(rows, values, strict=True):
-                if value is not None:
-                    row[name] = value
-        return rows
+    def from_columns(self, row: int) -> Loaded:
+        loaded: Loaded = {}
+        for name, values in self.columns:
+            if (value := values[row]) is not None:
+                loaded[name] = value
+        return loaded
 
 
+@final
 class Pager:
     """Makes the pages of one search. All methods may raise CommandError."""
 
@@ -67,7 +65,7 @@ class Pager:
     ) -> None:
         self._loader, self._highlighter = loader, highlighter
         self._reading, self._now_ms = reading, now_ms
-        self._batches: deque[_Batch] = deque()
+        self._batches: list[_Batch] = []
         self._taken_bytes = self._encoded_bytes = 0
 
     def taking(
@@ -75,10 +73,10 @@ class Pager:
         view: View,
         matcher: Matcher,
         ranked: list[Ranked],
-        numbers: Array,
-        scores: Array,
+        numbers: vec[u32],
+        scores: vec[float],
         seconds: dict[int, Rank],
-        known: dict[bytes, Array],
+        known: dict[bytes, vec[float]],
     ) -> Incremental[list[bytes]]:
         """Return a list that has the pages of these documents after `finishing`.
 
@@ -92,21 +90,21 @@ class Pager:
         reading = self._reading
         for begin in range(0, len(ranked), PAGE_ROWS):
             items = ranked[begin : begin + PAGE_ROWS]
-            positions = np.array([item[3] for item in items])
-            batch = _Batch(pages, items, scores[positions].tolist(), seconds)
-            wanted, unknown = numbers[positions], [*range(len(items))]
+            batch = _Batch(pages, items, scores, seconds)
             for target in self._loader.targets:
                 if target.name in known:
-                    batch.distances[target.name] = known[target.name][positions].tolist()
-                    continue
-                ascending = np.sort(wanted)
-                found = yield from distances_to(matcher, target, ascending)
-                batch.distances[target.name] = found[ascending.searchsorted(wanted)].tolist()
+                    distances = known[target.name]
+                    batch.distances[target.name] = [distances[item[3]] for item in items]
+                else:
+                    wanted = _numbers_of(items, numbers)
+                    batch.distances[target.name] = yield from _measuring(matcher, target, wanted)
             if self._loader.wants_only_distances and self._highlighter is None:
-                batch.columns, unknown = self._loader.distance_columns(batch.distances), []
+                batch.columns = self._loader.distance_columns(batch.distances)
             elif columns is not None and columns.has_all:
-                batch.columns, unknown = yield from columns.taking(wanted)
-            yield from self._taking_documents(view, batch, unknown)
+                batch.columns, unknown = yield from columns.taking(_numbers_of(items, numbers))
+                yield from self._taking_documents(view, batch, unknown)
+            else:
+                yield from self._taking_documents(view, batch, [*range(len(items))])
             reading.copied_bytes += _VALUE_BYTES * len(items) * len(batch.columns)
             self._batches.append(batch)
             if reading.copied_bytes > reading.room_bytes:
@@ -128,7 +126,6 @@ class Pager:
                 loaded = yield from loader.loading(content, key, batch.distances_of(row), now_ms)
                 batch.documents[row], size_bytes = loaded, _size_of(loaded)
                 reading.copied_bytes += size_bytes + _OBJECT_BYTES * (1 + len(loaded))
-                batch.loaded_bytes += size_bytes
                 self._taken_bytes += size_bytes
                 check_size(size_bytes=self._taken_bytes)
             if not (row + 1) % _ROWS_PER_YIELD:
@@ -136,53 +133,56 @@ class Pager:
 
     def finishing(self) -> Incremental[None]:
         """Encode what was taken. It reads neither the index nor the keys."""
+        self._batches.reverse()
         while self._batches:
-            yield from self._encoding(self._batches.popleft())
+            yield from self._encoding(self._batches.pop())
         self._reading.copied_bytes = 0
 
     def _encoding(self, batch: _Batch) -> Incremental[None]:
-        rows, documents = batch.rows(), batch.documents
-        ready = {row: each for row, each in documents.items() if isinstance(each, dict)}
-        is_complete = len(ready) == len(documents) and self._highlighter is None
-        key_bytes = sum([len(item[2]) for item in batch.ranked])
-        if is_complete and key_bytes + batch.loaded_bytes <= PAGE_BYTES:
-            yield self._add_page(batch, 0, [ready.get(at, row) for at, row in enumerate(rows)])
-            return
-        ready.clear()  # so that each document is freed with its page
-        page: list[Loaded] = []
+        hits: list[object] = []
         size_bytes = 0
-        for row, (_, _, key, _) in enumerate(batch.ranked):
-            loaded = documents.pop(row, rows[row])
-            if isinstance(loaded, Document):
-                distances = batch.distances_of(row)
-                loaded = yield from self._loader.loading(loaded, key, distances, self._now_ms)
-            if self._highlighter is not None:
-                yield from self._highlighter.rewriting(loaded)
-            page.append(loaded)
-            size_bytes += len(key) + _size_of(loaded)
-            if size_bytes > PAGE_BYTES or row == len(rows) - 1:
+        for row, (flag, value, key, at) in enumerate(batch.ranked):
+            loaded = batch.documents[row]
+            if loaded is None:
+                loaded = batch.from_columns(row)
+            else:
+                batch.documents[row] = None  # so that each document is freed with its page
+                if isinstance(loaded, Document):
+                    distances = batch.distances_of(row)
+                    loaded = yield from self._loader.loading(loaded, key, distances, self._now_ms)
+                if self._highlighter is not None:
+                    yield from self._highlighter.rewriting(loaded)
+                size_bytes += _size_of(loaded)
+            second: object = batch.seconds.get(at) if batch.seconds else None
+            hits.append(((flag, value), key, batch.scores[at], loaded, second))
+            size_bytes += len(key)
+            if size_bytes > PAGE_BYTES or row == len(batch.ranked) - 1:
                 check_size(size_bytes=self._encoded_bytes + size_bytes)
-                yield self._add_page(batch, row + 1 - len(page), page)
-                page, size_bytes = [], 0
-
-    def _add_page(self, batch: _Batch, begin: int, rows: list[Loaded]) -> int:
-        """Encode the hits from a position on, and return the cost."""
-        items = zip(batch.ranked[begin:], batch.scores[begin:], rows, strict=False)
-        second = batch.seconds.get
-        page = encode(
-            [(each[:2], each[2], score, row, second(each[3])) for each, score, row in items]
-        )
-        batch.pages.append(page)
-        self._encoded_bytes += len(page)
-        check_size(size_bytes=self._encoded_bytes)
-        return _HIT_COST * len(rows) + len(page) // BYTES_PER_STEP
+                page = encode(hits)
+                batch.pages.append(page)
+                self._encoded_bytes += len(page)
+                check_size(size_bytes=self._encoded_bytes)
+                yield _HIT_COST * len(hits) + len(page) // BYTES_PER_STEP
+                hits, size_bytes = [], 0
 
 
-def distances_to(matcher: Matcher, target: Target, numbers: Array) -> Incremental[Array]:
+def _numbers_of(ranked: list[Ranked], numbers: vec[u32]) -> vec[u32]:
+    return vec[u32]([numbers[item[3]] for item in ranked])
+
+
+def _measuring(matcher: Matcher, target: Target, numbers: vec[u32]) -> Incremental[list[float]]:
+    """Do as `distances_to` for numbers in any order."""
+    ascending = as_numbers(bitmap_of(numbers))
+    found = yield from distances_to(matcher, target, ascending)
+    return [found[place_of(ascending, int(number), 0)] for number in numbers]
+
+
+def distances_to(matcher: Matcher, target: Target, numbers: vec[u32]) -> Incremental[vec[float]]:
     """Return the distance of each document, whose numbers ascend; NaN if it has no vector."""
     column, vector = matcher.vectors(target)
-    some = as_array(as_bitmap(numbers) & column.present)
-    return spread(numbers, some, (yield from column.distances(some, vector)))
+    some = as_numbers(bitmap_of(numbers) & column.present)
+    distances = yield from column.distances(array_of(some), vector)
+    return spread(numbers, some, vec[float](distances))
 
 
 def _size_of(loaded: Loaded) -> int:

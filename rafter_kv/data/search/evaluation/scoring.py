@@ -8,14 +8,24 @@ outdated by every new document: each of its tags adds just its weight.
 from __future__ import annotations
 
 import math
-from typing import Final
+from typing import Final, final
 
 import numpy as np
+from librt.vecs import extend, vec
+from mypy_extensions import u32
 from pyroaring import BitMap
 
 from rafter_core.slices import Incremental
 from rafter_kv.data.search.evaluation.matching import Matcher
-from rafter_kv.data.search.indexing.arrays import Array, as_array, as_bitmap, cost_of, spans_of
+from rafter_kv.data.search.indexing.arrays import (
+    SPAN,
+    Array,
+    array_of,
+    as_array,
+    as_numbers,
+    bitmap_of,
+    cost_of,
+)
 from rafter_kv.data.search.indexing.history import Change
 from rafter_kv.data.search.indexing.word_columns import TextColumn
 from rafter_kv.data.search.language.query import (
@@ -38,15 +48,17 @@ _UNUSED: Final = np.zeros(1)
 """No uses, in any number of documents."""
 
 
+@final
 class _Branch:
-    """What counts only for the documents that a node matches. `weights` are by number of term."""
+    """What counts only for the documents that a node matches. `weights` has numbers of terms."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.weights: dict[int, float] = {}
+        self.weights: list[tuple[int, float]] = []
         self.branches: list[_Branch] = []
 
 
+@final
 class Scorer:
     """The scores of one query."""
 
@@ -58,7 +70,6 @@ class Scorer:
         self._root = _Branch(query.root)
         self._collect(query.root, 1.0, self._root, True)
         self.needs_statistics = not all(term.is_tag for term in self.terms)
-        self._tag_fields = {term.fields[0].position for term in self.terms if term.is_tag}
 
     def _collect(self, node: Node, weight: float, branch: _Branch, is_implied: bool) -> None:
         """Add the terms of a node. It `is_implied` if it matches wherever the branch does."""
@@ -83,7 +94,7 @@ class Scorer:
         has_halves = term.form is Form.STEMMED
         forms = [term, Term(term.fields, term.text)] if has_halves else [term]
         for each in forms if term.fields else ():
-            branch.weights[len(self.terms)] = weight / len(forms)
+            branch.weights.append((len(self.terms), weight / len(forms)))
             self.terms.append(each)
 
     def depends_on(self, change: Change) -> bool:
@@ -91,7 +102,8 @@ class Scorer:
         if not self.needs_statistics:
             return False
         old, new = [each.entries if each else None for each in change]
-        if old and new and any(old[at] != new[at] for at in self._tag_fields):
+        tag_fields = {term.fields[0].position for term in self.terms if term.is_tag}
+        if old and new and any(old[at] != new[at] for at in tag_fields):
             return True
         return change.alters_statistics
 
@@ -102,30 +114,38 @@ class Scorer:
         matcher.check_patterns(self.terms)
         statistics = [len(matcher.visible), matcher.index.length_of(matcher.visible)]
         for term in self.terms:
-            having = yield from matcher.matching(term, matcher.visible)
-            statistics.append(len(having))
+            frequency = yield from matcher.frequency_of(term)
+            statistics.append(frequency)
         return statistics
 
     def scoring(
-        self, matcher: Matcher, statistics: Statistics, numbers: Array
-    ) -> Incremental[Array]:
-        """Return the scores of documents that the query matches, whose numbers ascend."""
-        parts: list[Array] = []
-        for span in spans_of(numbers):
-            scores = yield from self._of_branch(self._root, matcher, statistics, span)
-            parts.append(scores * matcher.index.schema.score)
-        return parts[0] if len(parts) == 1 else np.concatenate([np.zeros(0), *parts])
+        self, matcher: Matcher, statistics: Statistics, documents: BitMap, numbers: vec[u32]
+    ) -> Incremental[vec[float]]:
+        """Return the scores of documents that the query matches, whose `numbers` ascend."""
+        scores = vec[float]()
+        for begin in range(0, len(numbers), SPAN):
+            span = numbers[begin : begin + SPAN]
+            some = documents if len(span) == len(numbers) else bitmap_of(span)
+            more = yield from self._of_branch(self._root, matcher, statistics, some, span)
+            more *= matcher.index.schema.score
+            scores = extend(scores, vec[float](more))
+        return scores
 
     def _of_branch(
-        self, branch: _Branch, matcher: Matcher, statistics: Statistics, numbers: Array
+        self,
+        branch: _Branch,
+        matcher: Matcher,
+        statistics: Statistics,
+        documents: BitMap,
+        numbers: vec[u32],
     ) -> Incremental[Array]:
         count, length = (statistics[0], statistics[1]) if statistics else (0, 0)
-        documents, scores = as_bitmap(numbers), np.zeros(len(numbers))
-        relative = matcher.index.lengths[numbers] * (count / length if length else 0.0)
+        scores, wanted = np.zeros(len(numbers)), array_of(numbers)
+        relative = np.asarray(matcher.index.lengths)[wanted] * (count / length if length else 0.0)
         damping = SATURATION * (1 - LENGTH_SHARE + LENGTH_SHARE * relative)
         counter = _Counter(matcher, documents, numbers)
         yield 4 * cost_of(len(numbers))
-        for at, weight in branch.weights.items():
+        for at, weight in branch.weights:
             term, rarity = self.terms[at], 1.0
             if statistics:
                 frequency = statistics[2 + at]
@@ -137,20 +157,21 @@ class Scorer:
                 scores += weight * rarity * (SATURATION + 1) * uses / (uses + damping)
                 yield 2 * cost_of(len(numbers))
             elif having := (yield from matcher.matching(term, documents)):
-                scores[numbers.searchsorted(as_array(having))] += weight * rarity
+                scores[wanted.searchsorted(as_array(having))] += weight * rarity
                 yield cost_of(8 * len(having))
         for inner in branch.branches:
             if having := (yield from matcher.matching(inner.node, documents)):
-                some = as_array(having)
-                added = yield from self._of_branch(inner, matcher, statistics, some)
-                scores[numbers.searchsorted(some)] += added
+                some = as_numbers(having)
+                added = yield from self._of_branch(inner, matcher, statistics, having, some)
+                scores[wanted.searchsorted(array_of(some))] += added
         return scores
 
 
+@final
 class _Counter:
     """Counts words in documents. It keeps the last counts, since a stem often has only one word."""
 
-    def __init__(self, matcher: Matcher, documents: BitMap, numbers: Array) -> None:
+    def __init__(self, matcher: Matcher, documents: BitMap, numbers: vec[u32]) -> None:
         self._matcher, self._documents, self._numbers = matcher, documents, numbers
         self._words: list[tuple[int, float, list[int]]] = []
         self._uses: Array = _UNUSED
@@ -160,12 +181,14 @@ class _Counter:
         words = []
         for each in term.fields:
             ids = yield from self._matcher.ids(term, each)
-            words += [(each.position, each.weight, ids)] if ids else []
+            if ids:
+                words.append((each.position, each.weight, ids))
         if words != self._words:
             self._words, self._uses = words, _UNUSED
             for position, weight, ids in words:
                 column = self._matcher.index.columns[position]
                 assert isinstance(column, TextColumn)
                 counts = yield from column.counting(ids, self._documents, self._numbers)
-                self._uses = self._uses + weight * counts
+                counts = counts if weight == 1 else weight * counts
+                self._uses = counts if self._uses is _UNUSED else self._uses + counts
         return self._uses

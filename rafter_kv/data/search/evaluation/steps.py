@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import TypeAlias
+from typing import TypeAlias, final
 
 from rafter_core.slices import Incremental
 from rafter_kv.costs import pages_of
@@ -19,24 +19,18 @@ from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.data.search.language.query_parser import parse_query
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.schema import Definition, Field, Kind
-from rafter_kv.data.search.parts import (
-    Statistics,
-    Summary,
-    Ticket,
-    check_size,
-    decode,
-    encode,
-    pack_parts,
-)
+from rafter_kv.data.search.parts import Statistics, Ticket, check_size, decode, encode, pack_parts
 from rafter_kv.data.search.portions import Reading
 from rafter_kv.data.search.protocol import ANSWER, INFO, MEASURE, OPEN, OUTDATED, TAGVALS
+from rafter_kv.data.search.summaries import Summary
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import Arguments, CommandError
+from rafter_kv.results import CommandError
 
 Followed: TypeAlias = Sequence[tuple[Follower, tuple[KeySpace, Collection[bytes]]]]
 """Each follower with its keyspace, and the keys of that which are shadowed."""
 
 
+@final
 class Steps:
     """One request on followers that have caught up, and do not change meanwhile."""
 
@@ -45,7 +39,7 @@ class Steps:
         name: bytes,
         definition: Definition,
         followed: Followed,
-        command: Arguments,
+        command: list[bytes],
         now_ms: int,
         reading: Reading,
     ) -> None:
@@ -90,7 +84,8 @@ class Steps:
     def _views(self) -> Incremental[list[View]]:
         views: list[View] = []
         for follower, (keyspace, shadowed) in self._followed:
-            views += yield from views_of(follower, keyspace, self._now_ms, shadowed)
+            more = yield from views_of(follower, keyspace, self._now_ms, shadowed)
+            views.extend(more)
         return views
 
     def _search(self, request: Request) -> Incremental[Search]:

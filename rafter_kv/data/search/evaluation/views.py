@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import final
 
 from pyroaring import BitMap
 
@@ -13,6 +14,7 @@ from rafter_kv.data.search.indexing.index import Index
 from rafter_kv.data.state.keyspace import KeySpace
 
 
+@final
 class View:
     """Some documents of an index, and the keyspace with their values. Do not change the bitmaps."""
 
@@ -23,12 +25,6 @@ class View:
         self.keyspace = keyspace
 
 
-def hidden_in(index: Index, keyspace: KeySpace) -> BitMap:
-    """Return the documents in slots that the group does not own."""
-    moving = keyspace.moving
-    return index.in_slots(moving.mask) if moving is not None and moving.is_hidden else BitMap()
-
-
 def views_of(
     follower: Follower, keyspace: KeySpace, now_ms: int, shadowed: Collection[bytes] = ()
 ) -> Incremental[list[View]]:
@@ -36,10 +32,14 @@ def views_of(
 
     Stale keys, and hashes with expired fields, are masked in the index and read again.
     """
-    index = follower.index
-    hidden = hidden_in(index, keyspace)
+    index, moving = follower.index, keyspace.moving
+    mask = moving.mask if moving is not None and moving.is_hidden else None
+    has_expired = 0 < (keyspace.next_deadline_ms() or 0) <= now_ms
+    if mask is None and not (has_expired or shadowed or follower.stale):
+        return [View(index, index.live, index.failed, keyspace)]
+    hidden = BitMap() if mask is None else index.in_slots(mask)
     masked, apart = hidden.copy(), {**follower.stale}
-    if 0 < (keyspace.next_deadline_ms() or 0) <= now_ms:
+    if has_expired:
         due = index.due(0, now_ms)
         masked |= due
         for numbers in pages_of((due & index.with_field_deadline) - hidden):

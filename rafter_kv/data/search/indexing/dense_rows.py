@@ -58,7 +58,7 @@ class DenseColumn(RowColumn):
         """Take note that a row gets the values of another document."""
 
     def _rows_of(self, numbers: Array) -> Array:
-        return np.frombuffer(self._rows, np.uint32).take(numbers).astype(np.intp)
+        return np.frombuffer(self._rows, np.uint32)[numbers].astype(np.intp)
 
     def _row_of(self, number: int) -> int:
         return self._rows[number]

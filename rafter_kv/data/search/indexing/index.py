@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, final
 
 import numpy as np
+from librt.vecs import append, vec
+from mypy_extensions import i64
 from pyroaring import BitMap
 
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Incremental
@@ -17,7 +19,7 @@ from rafter_kv.data.search.indexing.signed_vectors import SignedColumn, vector_c
 from rafter_kv.data.search.indexing.value_codes import NOT_KEPT, ValueCodes
 from rafter_kv.data.search.indexing.word_columns import TagColumn, TextColumn
 from rafter_kv.data.search.language.schema import Field, Kind, Schema
-from rafter_kv.data.search.parts import Failure
+from rafter_kv.data.search.summaries import Failure
 from rafter_kv.slots import slot_of
 
 Column: TypeAlias = TagColumn | TextColumn | RowColumn
@@ -40,6 +42,7 @@ def _column(field: Field, schema: Schema) -> Column:
     return NumericColumn() if field.kind is Kind.NUMERIC else GeoColumn()
 
 
+@final
 class Index:
     """While `putting` or `posting` is suspended, nothing else may use it. Numbers are reused."""
 
@@ -66,7 +69,7 @@ class Index:
         """By dialect. This and `indexing_seconds` are counted by the callers, for FT.INFO."""
         self.indexing_seconds = 0.0
         self.with_field_deadline = BitMap()
-        self.lengths = np.zeros(0, np.int64)
+        self.lengths = vec[i64]()
         """The words in all TEXT fields of each document."""
         self.total_length = 0
         self.deadlines = np.zeros(0, np.int64)
@@ -165,9 +168,9 @@ class Index:
         else:
             number = len(self.keys)
             self.keys.append(key)
+            self.lengths = append(self.lengths, 0)
         if number == len(self._slots):
             self._slots = grown(self._slots, 2 * number + 8)
-            self.lengths = grown(self.lengths, 2 * number + 8)
             self.deadlines = grown(self.deadlines, 2 * number + 8)
         self._slots[number] = slot
         self.key_bytes += len(key)
@@ -188,7 +191,8 @@ class Index:
             elif number in column.present:
                 yield from column.removing(number)
         self.total_length -= int(self.lengths[number])
-        self.lengths[number] = self.deadlines[number] = 0
+        self.lengths[number] = 0
+        self.deadlines[number] = 0
         self.key_bytes -= len(self.keys[number])
         self.keys[number] = b""
         self._free.append(number)
@@ -215,4 +219,5 @@ class Index:
         """Return the words in some of the live documents; fast if that is nearly all."""
         if len(documents) == len(self.live):
             return self.total_length
-        return self.total_length - int(self.lengths[as_array(self.live - documents)].sum())
+        others = np.asarray(self.lengths)[as_array(self.live - documents)]
+        return self.total_length - int(others.sum())

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import pairwise
-from typing import Any, Final
+from typing import Any, Final, final
 
 import numpy as np
+from librt.vecs import append, extend, vec
+from mypy_extensions import i64, mypyc_attr, u32
 from pyroaring import BitMap
 
 from rafter_core.slices import Incremental
@@ -16,16 +19,21 @@ from rafter_kv.data.search.indexing.arrays import (
     Array,
     as_array,
     as_bitmap,
+    as_numbers,
+    bitmap_of,
+    common,
     cost_of,
     grown,
+    place_of,
 )
 from rafter_kv.data.search.language.points import EARTH_METERS
 
-BLOCK_BYTES: Final = 4 << 20
+BLOCK_BYTES = 4 << 20
 FIRST_ROWS: Final = 8
 _FURTHER_BYTES: Final = 200
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class RowColumn:
     """Rows by document number, in blocks, so that growing copies little and scanning can yield.
 
@@ -121,19 +129,17 @@ class RowColumn:
             if begin < end:
                 yield numbers[begin:end], self._blocks[place], rows[begin:end]
 
-    def selecting(self, documents: BitMap, test: Callable[[Array], Array]) -> Incremental[BitMap]:
-        """Return the documents of which any row passes a test."""
-        found = BitMap()
-        for numbers, block, rows in self.blocks_of(as_array(documents & self.present)):
-            found |= as_bitmap(numbers[test(block.take(rows, 0))])
-            yield cost_of(16 * len(rows) * block.shape[1])
+    def adding_further(
+        self, found: BitMap, documents: BitMap, test: Callable[[Array], Array]
+    ) -> Incremental[None]:
+        """Add those of the documents of which a further row passes a test."""
         for number in (documents & self.several) - found:
             if test(self.further[number]).any():
                 found.add(number)
             yield 4 * cost_of(self.further[number].size)
-        return found
 
 
+@final
 class NumericColumn(RowColumn):
     """The numbers of one field."""
 
@@ -142,14 +148,42 @@ class NumericColumn(RowColumn):
 
     def between(self, documents: BitMap, low: float, high: float) -> Incremental[BitMap]:
         """Return the documents with a number within inclusive bounds."""
-        return self.selecting(documents, lambda rows: (rows[:, 0] >= low) & (rows[:, 0] <= high))
+        numbers, inside = as_numbers(common(documents, self.present)), vec[u32]()
+        for begin in range(0, len(numbers), SPAN):
+            span = numbers[begin : begin + SPAN]
+            inside = extend(inside, _between(span, self.firsts(span), low, high))
+            yield cost_of(16 * len(span))
+        found = bitmap_of(inside)
+        if self.further:
+            yield from self.adding_further(found, documents, partial(_are_between, low, high))
+        return found
 
-    def firsts(self, numbers: Array) -> Array:
-        """Return the first number of each of these documents, which all have one."""
-        parts = [block[rows, 0] for _, block, rows in self.blocks_of(numbers)]
-        return parts[0] if len(parts) == 1 else np.concatenate([np.zeros(0), *parts])
+    def firsts(self, numbers: vec[u32]) -> vec[float]:
+        """Return the first number of each of these ascending documents, which all have one."""
+        values = vec[float]()
+        begin: i64 = 0
+        while begin < len(numbers):
+            place = int(numbers[begin]) >> self._bits
+            end = place_of(numbers, (place + 1) << self._bits, begin)
+            rows = np.asarray(numbers[begin:end])
+            found = self._blocks[place].take(rows & self._mask if place else rows)
+            values, begin = extend(values, vec[float](found)), end
+        return values
 
 
+def _between(numbers: vec[u32], values: vec[float], low: float, high: float) -> vec[u32]:
+    inside = vec[u32](capacity=len(numbers))
+    for at in range(len(numbers)):
+        if low <= values[at] <= high:
+            inside = append(inside, numbers[at])
+    return inside
+
+
+def _are_between(low: float, high: float, rows: Array) -> Array:
+    return (rows >= low) & (rows <= high)
+
+
+@final
 class GeoColumn(RowColumn):
     """The longitudes and latitudes of one field."""
 
@@ -171,4 +205,12 @@ class GeoColumn(RowColumn):
             is_inside: Array = along + scale * np.cos(np.radians(rows[:, 1])) * across <= chord_max
             return is_inside
 
-        return self.selecting(documents, is_near)
+        return self._selecting(documents, is_near)
+
+    def _selecting(self, documents: BitMap, test: Callable[[Array], Array]) -> Incremental[BitMap]:
+        found = BitMap()
+        for numbers, block, rows in self.blocks_of(as_array(common(documents, self.present))):
+            found |= as_bitmap(numbers[test(block.take(rows, 0))])
+            yield cost_of(32 * len(rows))
+        yield from self.adding_further(found, documents, test)
+        return found

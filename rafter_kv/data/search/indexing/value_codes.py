@@ -6,8 +6,9 @@ from array import array
 from typing import Final
 
 import numpy as np
+from librt.vecs import vec
+from mypy_extensions import u16, u32
 
-from rafter_kv.data.search.indexing.arrays import Array
 from rafter_kv.data.search.language.schema import Field, Kind
 
 MISSING: Final = 0
@@ -80,7 +81,6 @@ class ValueCodes:
                 self._free.append(code)
                 self.used_bytes -= _VALUE_BYTES + len(value)
 
-    def of(self, numbers: Array) -> Array:
+    def of(self, numbers: vec[u32]) -> vec[u16]:
         """Return the codes of live documents."""
-        codes: Array = np.frombuffer(self._codes, np.uint16)[numbers]
-        return codes
+        return vec[u16](np.frombuffer(self._codes, np.uint16).take(np.asarray(numbers)))

@@ -18,6 +18,8 @@ from rafter_kv.data.search.indexing.arrays import (
     Array,
     as_array,
     as_bitmap,
+    common,
+    cosine_distances,
     cost_of,
     grown,
     spans_of,
@@ -33,6 +35,7 @@ _MEASURED_DIRECTLY: Final = 1 << 13
 """So many elements are measured faster than they are ruled out."""
 _NORMS: Final = (1e-12, 1e12)
 """Beyond these lengths a product might overflow or underflow, and rules nothing out."""
+_sum: Final = np.add.reduce
 
 
 def vector_of_blob(blob: bytes, form: VectorFormat) -> Array | None:
@@ -44,7 +47,7 @@ def vector_of_blob(blob: bytes, form: VectorFormat) -> Array | None:
         vector = (np.frombuffer(blob, "<u2").astype(np.uint32) << 16).view(np.float32)
     else:
         vector = np.frombuffer(blob, _BLOB_TYPES[form.element])
-    if b"\0" in np.isfinite(vector).tobytes():
+    if 0 in np.isfinite(vector).tobytes():
         return None
     return vector.astype(np.float32) if form.element == b"FLOAT16" else vector
 
@@ -94,9 +97,10 @@ class VectorColumn(DenseColumn):
         self, documents: BitMap, query: Array, count: int
     ) -> Incremental[tuple[Array, Array]]:
         """Return ascending numbers, with their distances: the closest `count`, and any that tie."""
-        numbers = as_array(documents & self.present if count else BitMap())
+        numbers = as_array(common(documents, self.present) if count else BitMap())
         if len(numbers) > count + _MEASURED_DIRECTLY // len(query):
-            yield from self._measure_norms(documents)
+            if self._unmeasured:
+                yield from self._measure_norms(documents)
             if len(self._blocks) == 1:
                 numbers = self._candidates_at_once(numbers, query, count)
                 yield cost_of(len(self._numbers) * (4 + len(query) // 8))
@@ -105,18 +109,21 @@ class VectorColumn(DenseColumn):
         distances = yield from self.distances(numbers, query)
         if len(numbers) <= count:
             return numbers, distances
-        is_kept = distances <= np.partition(distances, count - 1)[count - 1]
+        ordered = distances.copy()
+        ordered.partition(count - 1)
+        is_kept = distances <= ordered[count - 1]
         return numbers[is_kept], distances[is_kept]
 
+    @np.errstate(all="ignore")
     def _candidates_at_once(self, numbers: Array, query: Array, count: int) -> Array:
         """Do as `_candidates` in a column of one block, whose rows may be read in any order."""
         block, rows = self._blocks[0][: len(self._numbers)], self._rows_of(numbers)
         is_dense = len(block) < _DENSE_SHARE * len(rows)
-        with np.errstate(all="ignore"):
-            products = block.dot(query).take(rows) if is_dense else block.take(rows, 0).dot(query)
-            low, high = self._bounds(numbers, products, query)
+        products = block.dot(query)[rows] if is_dense else block.take(rows, 0).dot(query)
+        low, high = self._bounds(numbers, products, query)
         high.partition(count - 1)
-        return numbers.compress(~(low > high[count - 1]))
+        candidates: Array = numbers[~(low > high[count - 1])]
+        return candidates
 
     def _candidates(self, numbers: Array, query: Array, count: int) -> Incremental[Array]:
         kept: list[tuple[Array, Array]] = []
@@ -175,12 +182,12 @@ class VectorColumn(DenseColumn):
 
     def _bounds(self, numbers: Array, products: Array, query: Array) -> tuple[Array, Array]:
         """Do as `_estimates`, given the products. The caller silences warnings of overflows."""
-        norms, exact = self._norms.take(numbers), query.astype(np.float64)
+        norms, exact = self._norms[numbers], query.astype(np.float64)
         norm = math.sqrt(exact.dot(exact))
         norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
         margin: Array | float
         if self.form.metric == b"COSINE":
-            middle, margin = 1 - products / (norms * norm), self._margin
+            middle, margin = 1.0 - products / (norms * norm), self._margin
         elif self.form.metric == b"IP":
             middle = 1 - products.astype(np.float64)
             margin = norms * (norm * self._margin) + 1e-15
@@ -191,29 +198,29 @@ class VectorColumn(DenseColumn):
 
     def distances(self, numbers: Array, query: Array) -> Incremental[Array]:
         """Return the distance of each of these ascending documents: that of its closest vector."""
-        distances, exact = np.zeros(len(numbers)), query.astype(np.float64)
+        parts, exact = [], query.astype(np.float64)
         size = max(1, _MEASURED_ELEMENTS // len(query))
         for begin in range(0, len(numbers), size):
             vectors = self.gathered(numbers[begin : begin + size])
-            distances[begin : begin + size] = self._measured(vectors, exact)
+            parts.append(self._measured(vectors, exact))
             yield 8 * cost_of(vectors.size // 4)
+        distances = parts[0] if len(parts) == 1 else np.concatenate([np.zeros(0), *parts])
         for number in self.several & as_bitmap(numbers) if self.several else ():
             at, vectors = numbers.searchsorted(number), self.further[number]
             distances[at] = min(distances[at], self._measured(vectors, exact).min())
             yield 8 * cost_of(vectors.size // 4)
         return distances
 
+    @np.errstate(all="ignore")
     def _measured(self, vectors: Array, query: Array) -> Array:
         """Return distances as Redis defines them. That of L2 is squared."""
         rows = vectors.astype(np.float64)
-        with np.errstate(all="ignore"):
-            if self.form.metric == b"L2":
-                distances = np.square(rows - query).sum(axis=1)
-            elif self.form.metric == b"IP":
-                distances = 1 - (rows * query).sum(axis=1)
-            else:
-                scale = np.sqrt(np.square(rows).sum(axis=1) * np.square(query).sum())
-                cosines = np.where(scale > 0, (rows * query).sum(axis=1) / scale, 0)
-                distances = 1 - np.minimum(np.maximum(cosines, -1.0), 1.0)
+        if self.form.metric == b"COSINE":
+            squares = _sum(rows * rows, 1)
+            return cosine_distances(_sum(rows * query, 1), squares, float(_sum(query * query)))
+        if self.form.metric == b"L2":
+            distances = _sum(np.square(rows - query), 1)
+        else:
+            distances = 1.0 - _sum(rows * query, 1)
         without_nan: Array = np.fmin(distances, np.inf)
         return without_nan

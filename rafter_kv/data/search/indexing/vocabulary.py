@@ -4,25 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, final
 
+import numpy as np
 import Stemmer
+from librt.vecs import vec
+from mypy_extensions import u32
 from pyroaring import BitMap
 
-from rafter_core.slices import Incremental
-from rafter_kv.costs import pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.data.algorithms.patterns import parse_pattern
+from rafter_kv.data.search.indexing.arrays import as_numbers
 from rafter_kv.data.search.indexing.spellings import Spellings
 from rafter_kv.data.search.language.arguments import error, shown
 from rafter_kv.data.search.language.query import Form, Term
 
-EXPANSIONS_MAX: Final = 10_000
+EXPANSIONS_MAX = 10_000
 """The words of one field and group that a pattern may stand for."""
 GAP: Final = 0
 """The ID between two values of a field. No word has it."""
 
 _HEAD_BYTES: Final = 2
-_STEMMED_BYTES: Final = range(4, 128)
+_STEMMED_BYTES_MIN: Final = 4
+_STEMMED_BYTES_MAX: Final = 127
 _WORD_BYTES: Final = 330
 """The overhead of a word: its bitmap, and its places in the tables."""
 
@@ -35,7 +39,7 @@ def _stemmer(language: str) -> Callable[[str], str]:
 
 def stem_of(word: bytes, language: str) -> bytes:
     """Return the stem of a word. As in Redis, a short word is its own stem."""
-    if len(word) not in _STEMMED_BYTES:
+    if not _STEMMED_BYTES_MIN <= len(word) <= _STEMMED_BYTES_MAX:
         return word
     try:
         return _stemmer(language)(word.decode()).encode()
@@ -43,6 +47,7 @@ def stem_of(word: bytes, language: str) -> bytes:
         return word
 
 
+@final
 class Vocabulary:
     """Gives each word an ID while a document has it. Without a `language` nothing is stemmed."""
 
@@ -122,26 +127,45 @@ class Vocabulary:
         reads_all = is_short_prefix or term.form in (Form.SUFFIX, Form.INFIX)
         return len(self.ids) // 4 if reads_all else 0
 
+    def forms_of(self, word: bytes, language: str) -> list[int]:
+        """Return the IDs of a word and, with a language, of those that have its stem."""
+        ids = [self.ids.get(word, GAP)]
+        if language and self._language:
+            stem = stem_of(word, language)
+            if stem != word:
+                ids.append(self.ids.get(stem, GAP))
+            if others := self._by_stem.get(stem):
+                ids += others
+        return [each for each in (sorted({*ids}) if len(ids) > 1 else ids) if each != GAP]
+
     def expanding(
-        self, term: Term, language: str, visible: BitMap, spellings: Spellings
+        self, term: Term, visible: BitMap, spellings: Spellings
     ) -> Incremental[list[int]]:
-        """Return the IDs of the words that a term stands for. Raises CommandError for too many."""
-        if term.form is Form.EXACT or (term.form is Form.STEMMED and not self._language):
-            return [self.ids[term.text]] if term.text in self.ids else []
-        if term.form is Form.STEMMED:
-            stem = stem_of(term.text, language)
-            ids = {self.ids.get(term.text, GAP), self.ids.get(stem, GAP)}
-            return sorted(ids.union(self._by_stem.get(stem, ())) - {GAP})
-        candidates: Iterable[int] = range(1, len(self.words))
+        """Return the IDs of a pattern's words in the `visible` documents.
+
+        Raises CommandError for too many.
+        """
         if term.form is Form.PREFIX and len(term.text) >= _HEAD_BYTES:
-            candidates = self._by_head.get(term.text[:_HEAD_BYTES], ())
+            head = self._by_head.get(term.text[:_HEAD_BYTES])
+            candidates = vec[u32]() if head is None else as_numbers(head)
         elif term.form is Form.FUZZY:
-            candidates = yield from spellings.similar(term.text, term.edits)
-        select = yield from _selector(term)
+            similar = yield from spellings.similar(term.text, term.edits)
+            candidates = vec[u32](similar)
+        else:
+            candidates = vec[u32](np.arange(1, len(self.words), dtype=np.uint32))
+        pattern = (yield from parse_pattern(term.text)) if term.form is Form.WILDCARD else None
         found: list[int] = []
-        for page in pages_of(candidates):
-            words = yield from select([word for each in page if (word := self.words[each])])
-            found += [i for word in words if self.postings[i := self.ids[word]].intersect(visible)]
+        for begin in range(0, len(candidates), STEPS_PER_SLICE):
+            page = candidates[begin : begin + STEPS_PER_SLICE]
+            words = self._selected(page, term.text, term.form)
+            if pattern is None:
+                yield 1 + len(page) // 4
+            else:
+                words = yield from pattern.select(words)
+            for word in words:
+                word_id = self.ids[word]
+                if self.postings[word_id].intersect(visible):
+                    found.append(word_id)
             if len(found) > EXPANSIONS_MAX:
                 raise error(
                     f"the pattern `{shown(term.text)}` matches more than {EXPANSIONS_MAX} words "
@@ -149,20 +173,12 @@ class Vocabulary:
                 )
         return found
 
-
-def _selector(term: Term) -> Incremental[Callable[[list[bytes]], Incremental[list[bytes]]]]:
-    text, form = term.text, term.form
-    if form is Form.WILDCARD:
-        return (yield from parse_pattern(text)).select
-
-    def select(words: list[bytes]) -> Incremental[list[bytes]]:
-        yield 1 + len(words) // 4
-        if form is Form.PREFIX:
-            return [word for word in words if word.startswith(text)]
+    def _selected(self, ids: vec[u32], text: bytes, form: Form) -> list[bytes]:
+        """Return the words with some IDs; for a prefix, suffix or infix, only those that fit."""
+        words = self.words
+        if form is Form.PREFIX and text:
+            return [words[int(at)] for at in ids if words[int(at)].startswith(text)]
+        some = [word for at in ids if (word := words[int(at)])]
         if form is Form.SUFFIX:
-            return [word for word in words if word.endswith(text)]
-        if form is Form.INFIX:
-            return [word for word in words if text in word]
-        return words
-
-    return select
+            return [word for word in some if word.endswith(text)]
+        return [word for word in some if word.find(text) >= 0] if form is Form.INFIX else some

@@ -6,14 +6,23 @@ from array import array
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, final
 
 import numpy as np
+from librt.vecs import vec
+from mypy_extensions import i64, u32
 from pyroaring import BitMap
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
 from rafter_kv.costs import BYTES_PER_STEP, pages_of
-from rafter_kv.data.search.indexing.arrays import Array, cost_of
+from rafter_kv.data.search.indexing.arrays import (
+    Array,
+    as_numbers,
+    common,
+    cost_of,
+    place_of,
+    zeros,
+)
 from rafter_kv.data.search.indexing.extraction import Text
 from rafter_kv.data.search.indexing.vocabulary import GAP, Vocabulary
 
@@ -21,8 +30,9 @@ ID_BYTES: Final = 4
 _PAGE_IDS: Final = 1024
 _SHORT_IDS: Final = 256
 _UNITED_IDS: Final = 32
-_TALLIED_MIN: Final = 4096
-"""Documents of several words are counted together, since a call of numpy costs as much as many."""
+_UNITED_SINGLY_MAX: Final = 8
+_TALLIED_SINGLY_MAX: Final = 128
+"""More documents of one word are counted by numpy."""
 _BATCH_IDS: Final = 1 << 16
 _BATCH_MIN: Final = 8
 _UNUSED_MAX: Final = 512
@@ -69,15 +79,21 @@ class WordColumn:
         """Return the number of IDs that a document has."""
         return len(self._sequences[number]) // ID_BYTES if number in self.present else 0
 
-    def having(self, ids: list[int], documents: BitMap) -> Incremental[BitMap]:
-        """Return those of the documents that have any of the words."""
-        postings = self.vocabulary.postings
-        found = postings[ids[0]] & documents if ids else BitMap()
-        for begin in range(1, len(ids), _UNITED_IDS):
-            page = ids[begin : begin + _UNITED_IDS]
-            found |= BitMap.union(*[postings[each] & documents for each in page])
+    def having(self, ids: list[int], documents: BitMap | None) -> Incremental[BitMap]:
+        """Return the documents that have any of the words, of some or of all. Do not change it."""
+        if len(ids) == 1:
+            return self._having(ids[0], documents)
+        found = BitMap()
+        for begin in range(0, len(ids), _UNITED_IDS):
+            page = [self._having(each, documents) for each in ids[begin : begin + _UNITED_IDS]]
+            for some in [BitMap.union(*page)] if len(page) > _UNITED_SINGLY_MAX else page:
+                found |= some
             yield 4 * len(page) + cost_of(len(found))
         return found
+
+    def _having(self, word_id: int, documents: BitMap | None) -> BitMap:
+        found = self.vocabulary.postings[word_id]
+        return found if documents is None else found & documents
 
 
 class TagColumn(WordColumn):
@@ -252,9 +268,9 @@ class TextColumn(WordColumn):
         """Return those of the documents in which the words are adjacent."""
         ids = [self.vocabulary.ids.get(word, GAP) for word in words]
         for word_id in dict.fromkeys(ids):
-            documents = documents & self.vocabulary.postings[word_id]
+            documents = common(self.vocabulary.postings[word_id], documents)
             yield cost_of(len(documents))
-        found, wanted = BitMap(), array("I", ids).tobytes()
+        found, wanted, cost = array("I"), array("I", ids).tobytes(), 0
         for number in documents:
             sequence = self._sequences[number]
             at = sequence.find(wanted)
@@ -262,53 +278,70 @@ class TextColumn(WordColumn):
                 at = sequence.find(wanted, at + 1)
                 yield 1
             if at >= 0:
-                found.add(number)
-            yield 1 + len(sequence) // BYTES_PER_STEP
-        return found
+                found.append(number)
+            cost += 1 + len(sequence) // BYTES_PER_STEP
+            if cost >= STEPS_PER_SLICE:
+                yield cost
+                cost = 0
+        yield cost
+        return BitMap(found, optimize=False)
 
-    def counting(self, ids: list[int], documents: BitMap, numbers: Array) -> Incremental[Array]:
+    def counting(self, ids: list[int], documents: BitMap, numbers: vec[u32]) -> Incremental[Array]:
         """Return how often each of the documents, whose numbers these are, has any of the words."""
-        tally = _Tally(numbers)
+        tally, cost = _Tally(documents, numbers), 0
         for word_id in ids:
-            found = self.vocabulary.postings[word_id] & documents
-            yield tally.add(found, 1)
-            for digit, repeating in enumerate(self._repeats.get(word_id, []) if found else []):
-                yield tally.add(repeating & found, 1 << digit)
+            count = tally.add(self.vocabulary.postings[word_id], 1)
+            cost += cost_of(8 * count)
+            repeats = self._repeats.get(word_id) if count else None
+            for digit, repeating in enumerate(repeats or []):
+                cost += cost_of(8 * tally.add(repeating, 1 << digit))
+            if cost >= STEPS_PER_SLICE:
+                yield cost
+                cost = 0
+        yield cost
         return tally.counts()
 
 
+@final
 class _Tally:
     """A count for each of some documents, whose numbers ascend."""
 
-    def __init__(self, numbers: Array) -> None:
-        self._numbers = numbers
-        self._counts: Array = np.zeros(len(numbers))
+    def __init__(self, documents: BitMap, numbers: vec[u32]) -> None:
+        self._documents, self._numbers = documents, numbers
+        self._few = zeros(len(numbers))
+        self._many: Array | None = None
         self._common = 0
         """What all documents have besides."""
-        self._waiting, self._worths = array("I"), array("d")
 
-    def add(self, documents: BitMap, worth: int) -> int:
-        """Add to the counts of some of the documents, and return the cost."""
-        count = len(documents)
+    def add(self, having: BitMap, worth: int) -> int:
+        """Add to the counts of the documents that are among others; return how many they are."""
+        count: int = having.intersection_cardinality(self._documents)
         if count == len(self._numbers):
             self._common += worth
+        elif count > _TALLIED_SINGLY_MAX:
+            if self._many is None:
+                self._many = np.zeros(len(self._numbers))
+            some = np.frombuffer(common(having, self._documents).to_array(), np.uint32)
+            self._many[np.asarray(self._numbers).searchsorted(some)] += worth
         elif count:
-            self._waiting.extend(documents.to_array())
-            self._worths.extend(array("d", (worth,)) * count)
-            if len(self._waiting) >= max(_TALLIED_MIN, len(self._numbers) // 4):
-                self._flush()
-        return cost_of(8 * count)
+            is_wide = len(having) > _TALLIED_SINGLY_MAX
+            self._add_singly(as_numbers(having & self._documents if is_wide else having), worth)
+        return count
+
+    def _add_singly(self, some: vec[u32], worth: int) -> None:
+        numbers, counts = self._numbers, self._few
+        at: i64 = 0
+        for number in some:
+            at = place_of(numbers, int(number), at)
+            if at < len(numbers) and numbers[at] == number:
+                counts[at] += float(worth)
 
     def counts(self) -> Array:
-        """Return the counts, as doubles."""
-        self._flush()
-        return self._counts + self._common if self._common else self._counts
-
-    def _flush(self) -> None:
-        if self._waiting:
-            places = self._numbers.searchsorted(np.frombuffer(self._waiting, np.uint32))
-            self._counts += np.bincount(places, np.frombuffer(self._worths), len(self._numbers))
-            self._waiting, self._worths = array("I"), array("d")
+        """Return the counts, as doubles. Do not change them."""
+        counts: Array = np.asarray(self._few)
+        if self._many is not None:
+            counts = counts + self._many
+        return counts + float(self._common) if self._common else counts
 
 
 def _pages(counts: Counter[int]) -> Iterator[list[tuple[int, int]]]:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, final
 
+from rafter_core.slices import as_list
 from rafter_kv.data.algorithms.doubles import parse_double
 from rafter_kv.results import CommandError, printable
 
 ARGUMENTS_MAX: Final = 8192
 _SHOWN_BYTES: Final = 128
-_KEYWORD_BYTES_MAX: Final = 32
 _DIGITS_MAX: Final = 19
+_ZERO: Final = 48
 _NUMBER_BYTES_MAX: Final = 400
 
 
@@ -37,11 +38,19 @@ def number_of(text: bytes) -> float | None:
 
 def count_of(text: bytes, what: str) -> int:
     """Parse an integer that is not negative. Raises CommandError."""
+    if len(text) == 1 and _ZERO <= text[0] <= _ZERO + 9:  # which is usual, and `int` is slow
+        return text[0] - _ZERO
     if not text.isdigit() or len(text) > _DIGITS_MAX:
         raise error(f"Bad arguments for {what}: `{shown(text)}` is not a non-negative integer")
     return int(text)
 
 
+def without_at(name: bytes) -> bytes:
+    """Return the name of a property without the `@` that may precede it."""
+    return name[1:] if name.startswith(b"@") else name
+
+
+@final
 class Reader:
     """A position in arguments. Methods raise CommandError, which names `what` was being read."""
 
@@ -50,7 +59,7 @@ class Reader:
     def __init__(self, words: Sequence[bytes], at: int = 0) -> None:
         if len(words) > ARGUMENTS_MAX:
             raise error(f"a search command has at most {ARGUMENTS_MAX} arguments")
-        self._words = words
+        self._words = as_list(words)
         self._at = at
 
     def __bool__(self) -> bool:
@@ -63,18 +72,30 @@ class Reader:
         self._at += 1
         return self._words[self._at - 1]
 
+    def name(self, what: str) -> bytes:
+        """Consume the name of a property."""
+        return without_at(self.word(what))
+
     def keyword(self, what: str) -> bytes:
         """Consume one argument, and return it in upper case."""
         return self.word(what)[:_SHOWN_BYTES].upper()
 
+    def takes(self, keyword: bytes) -> bool:
+        """Consume the next argument if it is a keyword; return whether it was."""
+        if self._at >= len(self._words):
+            return False
+        word = self._words[self._at]
+        is_taken = len(word) == len(keyword) and word.upper() == keyword
+        self._at += is_taken
+        return is_taken
+
     def accept(self, *keywords: bytes) -> bytes:
         """Consume the next argument if it is one of the keywords; return that, or b""."""
-        if self._at < len(self._words):
-            found = self._words[self._at][:_KEYWORD_BYTES_MAX].upper()
-            if found in keywords:
-                self._at += 1
-                return found
-        return b""
+        return next((keyword for keyword in keywords if self.takes(keyword)), b"")
+
+    def is_descending(self) -> bool:
+        """Consume ASC or DESC, if one comes next."""
+        return not self.takes(b"ASC") and self.takes(b"DESC")
 
     def count(self, what: str) -> int:
         """Consume an integer that is not negative."""
@@ -88,7 +109,7 @@ class Reader:
             raise error(f"Bad arguments for {what}: `{shown(text)}` is not a number")
         return value
 
-    def counted(self, what: str) -> Sequence[bytes]:
+    def counted(self, what: str) -> list[bytes]:
         """Consume a count and that many arguments."""
         count = self.count(what)
         if self._at + count > len(self._words):

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafter_kv.data.search.language.arguments import error, shown, unsupported
 from rafter_kv.data.search.language.functions import FUNCTIONS, Function
-from rafter_kv.data.search.language.scanner import STRING, Scanner, token
+from rafter_kv.data.search.language.scanner import STRING, Scanner, Token
 from rafter_kv.data.search.language.tokens import WORD, unescaped
 from rafter_kv.data.search.language.values import (
     Row,
@@ -28,17 +28,17 @@ DEPTH_MAX: Final = 64
 _Evaluate: TypeAlias = Callable[[Row], Value]
 _Binary: TypeAlias = Callable[[Value, Value], Value]
 
-_END: Final = token(rb"\Z")
-_OPEN: Final = token(rb"\(")
-_CLOSE: Final = token(rb"\)")
-_COMMA: Final = token(rb",")
-_UNARY: Final = token(rb"([-+!])")
-_OPERATOR: Final = token(rb"(\|\||&&|[=!<>]=|[-+*/%^<>])")
-_NUMBER: Final = token(rb"((?:\d++\.?\d*+|\.\d++)(?:[eE][-+]?\d++)?|inf\b)")
-_STRING: Final = token(STRING)
-_PROPERTY: Final = token(rb"@(%b)" % WORD)
-_NULL: Final = token(rb"(?i:null)\b")
-_CALL: Final = token(rb"(\w++)\s*+\(")
+_END: Final = Token(rb"\Z")
+_OPEN: Final = Token(rb"\(")
+_CLOSE: Final = Token(rb"\)")
+_COMMA: Final = Token(rb",")
+_UNARY: Final = Token(rb"([-+!])")
+_OPERATOR: Final = Token(rb"(\|\||&&|[=!<>]=|[-+*/%^<>])")
+_NUMBER: Final = Token(rb"((?:\d++\.?\d*+|\.\d++)(?:[eE][-+]?\d++)?|inf\b)")
+_STRING: Final = Token(STRING)
+_PROPERTY: Final = Token(rb"@(%b)" % WORD)
+_NULL: Final = Token(rb"(?i:null)\b")
+_CALL: Final = Token(rb"(\w++)\s*+\(")
 
 
 class Expression(NamedTuple):
@@ -117,7 +117,7 @@ class _Parser(Scanner):
         """Parse operands with operators of at least a level between them."""
         first = self._operand(depth)
         rest: list[tuple[bytes, _Evaluate]] = []
-        while (found := _OPERATOR.match(self.text, self.at)) and _LEVELS[found[1]] >= least:
+        while (found := self.sees(_OPERATOR)) and _LEVELS[found[1]] >= least:
             self.at = found.end()
             level = min(_LEVELS[found[1]] + 1, _POWER)  # powers group to the right
             rest.append((found[1], self.expression(level, depth + 1)))

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, final
 
+from rafter_core.slices import as_list
 from rafter_kv.data.search.language.arguments import Reader, error, shown, unsupported
 from rafter_kv.data.search.language.excerpts import Highlight, Summarize
 from rafter_kv.data.search.language.schema import language_of
@@ -33,12 +34,14 @@ _LEFT_OUT: Final = (
 """Options of Redis that one of the two commands lacks, or both."""
 
 
+@final
 class Request:
     """A command whose arity is right. Raises CommandError for invalid options."""
 
     def __init__(self, command: Arguments) -> None:
-        self.index = command[1]
-        self.query = command[2]
+        words = as_list(command)
+        self.index = words[1]
+        self.query = words[2]
         self.parameters: dict[bytes, bytes] = {}
         self.dialect = 1
         self.language = ""
@@ -46,7 +49,7 @@ class Request:
         self.is_verbatim = self.keeps_stop_words = self.seeks_stop_words = self.has_scores = False
         self.scorer, self.tanh_factor = b"BM25STD", 4
 
-        self.pipeline = Pipeline() if command[0] == AGGREGATE else None
+        self.pipeline = Pipeline() if words[0] == AGGREGATE else None
         self.has_cursor = False
 
         self.offset, self.count = 0, 10
@@ -60,9 +63,9 @@ class Request:
         self.highlights: list[Highlight] = []
         self.summaries: list[Summarize] = []
 
-        self.may_approximate = APPROXIMATE in command[3:4]
-        has_mark = self.may_approximate or REVISED in command[3:4]
-        reader = Reader(command[has_mark:], 3)
+        mark = words[3] if len(words) > 3 else b""
+        self.may_approximate = mark == APPROXIMATE
+        reader = Reader(words[1:] if self.may_approximate or mark == REVISED else words, 3)
         while reader:
             option = reader.keyword("an option")
             if self._take_common(option, reader) or self._take_scorer(option, reader):
@@ -71,7 +74,7 @@ class Request:
                 is_known = self._take_for_search(option, reader)
             else:
                 is_known = self._take_for_aggregate(option, reader, self.pipeline)
-            if option in _LEFT_OUT and not is_known:
+            if not is_known and option in _LEFT_OUT:
                 raise unsupported(option)
             if not is_known:
                 raise error(f"Unknown argument `{shown(option)}`")
@@ -92,7 +95,8 @@ class Request:
             pairs = reader.counted("PARAMS")
             if len(pairs) % 2:
                 raise error("Parameters must be specified in PARAM VALUE pairs")
-            self.parameters.update(zip(pairs[::2], pairs[1::2], strict=True))
+            for at in range(0, len(pairs), 2):
+                self.parameters[pairs[at]] = pairs[at + 1]
         elif option == b"VERBATIM":
             self.is_verbatim = True
         elif option == b"NOSTOPWORDS":
@@ -124,8 +128,8 @@ class Request:
         if option == b"LIMIT":
             self.offset, self.count = reader.count("LIMIT"), reader.count("LIMIT")
         elif option == b"SORTBY":
-            self.sorted_by = reader.word("SORTBY").removeprefix(b"@")
-            self.is_descending = reader.accept(b"ASC", b"DESC") == b"DESC"
+            self.sorted_by = reader.name("SORTBY")
+            self.is_descending = reader.is_descending()
         elif option == b"RETURN":
             self.returned = renamings(reader.counted("RETURN"))
             self.has_content = self.has_content and bool(self.returned)

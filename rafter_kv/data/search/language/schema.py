@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, final
 
 from rafter_kv.data.json.path_syntax import parse_path
 from rafter_kv.data.search.language.arguments import Reader, count_of, error, shown, unsupported
@@ -104,17 +104,29 @@ class Field:
         return is_sortable and self.flags.isdisjoint((b"UNF", b"CASESENSITIVE"))
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@final
 class Schema:
     """An index without its documents. `fields` are by name, in the order of their positions."""
 
-    is_json: bool
-    prefixes: tuple[bytes, ...]
-    language: str
-    score: float
-    custom_stop_words: frozenset[bytes] | None
-    flags: tuple[bytes, ...]
-    fields: dict[bytes, Field]
+    __slots__ = ("custom_stop_words", "fields", "flags", "is_json", "language", "prefixes", "score")
+
+    def __init__(
+        self,
+        is_json: bool,
+        prefixes: tuple[bytes, ...],
+        language: str,
+        score: float,
+        custom_stop_words: frozenset[bytes] | None,
+        flags: tuple[bytes, ...],
+        fields: dict[bytes, Field],
+    ) -> None:
+        self.is_json = is_json
+        self.prefixes = prefixes
+        self.language = language
+        self.score = score
+        self.custom_stop_words = custom_stop_words
+        self.flags = flags
+        self.fields = fields
 
     @property
     def stop_words(self) -> frozenset[bytes]:

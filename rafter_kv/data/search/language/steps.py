@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from typing import Final, TypeAlias
+from collections.abc import Iterable
+from typing import Final, TypeAlias, final
 
-from rafter_kv.data.search.language.arguments import Reader, error, shown, unsupported
+from rafter_kv.data.search.language.arguments import Reader, error, shown, unsupported, without_at
 from rafter_kv.data.search.language.expressions import Expression, parse_expression
 
 STEPS_MAX: Final = 128
@@ -22,53 +21,73 @@ Order: TypeAlias = tuple[tuple[bytes, bool], ...]
 """Properties, each with whether it is descending."""
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Apply:
     """Adds a property to each row."""
 
-    expression: Expression
-    name: bytes
+    __slots__ = ("expression", "name")
+
+    def __init__(self, expression: Expression, name: bytes) -> None:
+        self.expression = expression
+        self.name = name
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Filter:
     """Keeps the rows for which an expression is true."""
 
-    expression: Expression
+    __slots__ = ("expression",)
+
+    def __init__(self, expression: Expression) -> None:
+        self.expression = expression
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Sort:
     """Sorts rows."""
 
-    order: Order
+    __slots__ = ("order",)
+
+    def __init__(self, order: Order) -> None:
+        self.order = order
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Limit:
     """Keeps a range of rows."""
 
-    offset: int
-    count: int
+    __slots__ = ("count", "offset")
+
+    def __init__(self, offset: int, count: int) -> None:
+        self.offset = offset
+        self.count = count
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Reducer:
     """Computes the property `name` of a group. `number` is a quantile or the size of a sample."""
 
-    function: bytes
-    source: bytes
-    name: bytes
-    number: float
-    order: Order
+    __slots__ = ("function", "name", "number", "order", "source")
+
+    def __init__(
+        self, function: bytes, source: bytes, name: bytes, number: float, order: Order
+    ) -> None:
+        self.function = function
+        self.source = source
+        self.name = name
+        self.number = number
+        self.order = order
 
 
-@dataclass(frozen=True, slots=True)
+@final
 class Group:
     """Replaces the rows that agree in some properties with one."""
 
-    names: tuple[bytes, ...]
-    reducers: tuple[Reducer, ...]
+    __slots__ = ("names", "reducers")
+
+    def __init__(self, names: tuple[bytes, ...], reducers: tuple[Reducer, ...]) -> None:
+        self.names = names
+        self.reducers = reducers
 
 
 Step: TypeAlias = Apply | Filter | Sort | Limit | Group
@@ -79,14 +98,14 @@ _OF_ONE_PROPERTY: Final = (
 )  # fmt: skip
 
 
-def renamings(words: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+def renamings(words: list[bytes]) -> list[tuple[bytes, bytes]]:
     """Return the source and the name of each value in a list such as `a AS b c`."""
     if len(words) > PROPERTIES_MAX:
         raise error(f"RETURN and LOAD take at most {PROPERTIES_MAX} arguments")
     reader, pairs = Reader(words), []
     while reader:
-        source = reader.word("AS").removeprefix(b"@")
-        pairs.append((source, reader.word("AS") if reader.accept(b"AS") else source))
+        source = reader.name("AS")
+        pairs.append((source, reader.word("AS") if reader.takes(b"AS") else source))
     return pairs
 
 
@@ -114,7 +133,7 @@ class Pipeline:
             self._load(reader)
         elif option == b"APPLY":
             text = reader.word("APPLY")
-            name = reader.word("AS") if reader.accept(b"AS") else text
+            name = reader.word("AS") if reader.takes(b"AS") else text
             self._add(Apply(self._expression(text), name))
             self.names[name] = None
         elif option == b"FILTER":
@@ -152,7 +171,7 @@ class Pipeline:
         is_sorted = len(self.steps) > 1 and isinstance(self.steps[-2], Sort)
         limit = None if is_sorted else self._take_limit()
         self._add(Sort(self._order(Reader(reader.counted("SORTBY")))))
-        if reader.accept(b"MAX") and (count := reader.count("MAX")):
+        if reader.takes(b"MAX") and (count := reader.count("MAX")):
             limit = Limit(0 if limit is None else limit.offset, count)
         if limit is not None:
             self.steps.append(limit)
@@ -175,7 +194,7 @@ class Pipeline:
     def _load(self, reader: Reader) -> None:
         if self.is_grouped:
             raise error("LOAD cannot be applied after GROUPBY")
-        if reader.accept(b"*"):
+        if reader.takes(b"*"):
             self.loads_all = True
             return
         for source, name in renamings(reader.counted("LOAD")):
@@ -185,16 +204,16 @@ class Pipeline:
     def _order(self, reader: Reader) -> Order:
         order: list[tuple[bytes, bool]] = []
         while reader:
-            name = reader.word("SORTBY").removeprefix(b"@")
-            order.append((name, reader.accept(b"ASC", b"DESC") == b"DESC"))
-        self._use(name for name, _ in order)
+            name = reader.name("SORTBY")
+            order.append((name, reader.is_descending()))
+        self._use([name for name, _ in order])
         return tuple(order)
 
     def _group(self, reader: Reader) -> None:
-        names = tuple(word.removeprefix(b"@") for word in reader.counted("GROUPBY"))
+        names = tuple([without_at(word) for word in reader.counted("GROUPBY")])
         self._use(names)
         reducers: list[Reducer] = []
-        while reader.accept(b"REDUCE"):
+        while reader.takes(b"REDUCE"):
             reducers.append(self._reducer(reader))
         self._add(Group(names, tuple(reducers)))
         self.names = dict.fromkeys([*names, *[each.name for each in reducers]])
@@ -210,7 +229,7 @@ class Pipeline:
         given, source, number = Reader(words), b"", 0.0
         order: Order = ()
         if function in _OF_ONE_PROPERTY:
-            source = given.word(what).removeprefix(b"@")
+            source = given.name(what)
             self._use([source])
         elif function != b"COUNT":
             raise unsupported(b"REDUCE " + function)
@@ -219,14 +238,14 @@ class Pipeline:
             if not 0 <= number <= 1:
                 raise error("Bad arguments for QUANTILE: it must be between 0 and 1")
         elif function == b"RANDOM_SAMPLE":
-            number = given.count(what)
+            number = float(given.count(what))
             if number > SAMPLE_MAX:
                 raise error(f"Bad arguments for RANDOM_SAMPLE: the size is at most {SAMPLE_MAX}")
-        elif function == b"FIRST_VALUE" and given.accept(b"BY"):
+        elif function == b"FIRST_VALUE" and given.takes(b"BY"):
             order = self._order(given)
         if given:
             raise error(f"Bad arguments for {what}: there are too many")
-        listed = b",".join(word.removeprefix(b"@") for word in words)
+        listed = b",".join([without_at(word) for word in words])
         generated = (b"__generated_alias%b%b" % (function, listed)).lower()
-        name = reader.word("AS") if reader.accept(b"AS") else generated
+        name = reader.word("AS") if reader.takes(b"AS") else generated
         return Reducer(function, source, name, number, order)

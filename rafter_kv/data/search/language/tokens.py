@@ -23,6 +23,8 @@ STOP_WORDS: Final = frozenset(
 PAGE_BYTES: Final = 16 << 10
 """The text that is split in one step."""
 
+_BACKSLASH: Final = ord("\\")
+"""`in` tries an integer first, so with a string it takes several times as long."""
 _TO_SPACES: Final = bytes.maketrans(SEPARATORS, b" " * len(SEPARATORS))
 _WORDS: Final = re.compile(WORD, re.DOTALL)
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
@@ -40,13 +42,13 @@ def folded(text: bytes) -> bytes:
 
 def unescaped(text: bytes) -> bytes:
     """Remove the backslashes that escape a character."""
-    return b"".join(_ESCAPE.split(text)) if b"\\" in text else text
+    return b"".join(_ESCAPE.split(text)) if _BACKSLASH in text else text
 
 
 def words_of(text: bytes, stop_words: AbstractSet[bytes]) -> list[bytes]:
     """Return the words of a short text in their order, without stop words."""
     text = folded(text)
-    if b"\\" in text:
+    if _BACKSLASH in text:
         words = [unescaped(word) for word in _WORDS.findall(text)]
     else:
         words = text.translate(_TO_SPACES).split()

@@ -11,13 +11,15 @@ Value: TypeAlias = "float | bytes | tuple[Value, ...] | None"
 """None stands for a missing property."""
 Row: TypeAlias = "dict[bytes, Value]"
 
+NAN: Final[Any] = float("nan")
+"""The only NaN in keys, since each equals just itself. Compiled, `math.nan` makes a new one."""
 _INTEGER_MAX: Final = 2.0**63
 
 
 def number_text(number: float) -> bytes:
     """Format a number as the search replies of Redis do."""
-    is_integer = abs(number) < _INTEGER_MAX and number == int(number)
-    return b"%d" % number if is_integer else b"%.12g" % number
+    is_integer = abs(number) < _INTEGER_MAX and number == float(int(number))
+    return b"%d" % int(number) if is_integer else b"%.12g" % number
 
 
 def as_text(value: Value) -> bytes:
@@ -63,5 +65,5 @@ def rank_of(value: Value) -> tuple[int, Any]:
 def size_of(value: Value) -> int:
     """Return the bytes in the strings of a value."""
     if isinstance(value, tuple):
-        return sum(map(size_of, value)) + 8 * len(value)
+        return sum(size_of(each) for each in value) + 8 * len(value)
     return len(value) if isinstance(value, bytes) else 0

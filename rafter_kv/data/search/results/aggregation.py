@@ -8,26 +8,25 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from itertools import product
-from typing import Final, cast
+from typing import Any, Final, cast
 
-from rafter_core.slices import Incremental
-from rafter_kv.costs import BYTES_PER_STEP, pages_of
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.request import Request
 from rafter_kv.data.search.language.steps import SCORE, Apply, Filter, Group, Limit, Sort, Step
-from rafter_kv.data.search.language.values import Row, Value, is_true, rank_of, size_of
+from rafter_kv.data.search.language.values import NAN, Row, Value, is_true, rank_of, size_of
 from rafter_kv.data.search.parts import Part, check_size
 from rafter_kv.data.search.results.merging import HIT_COST, merged, scale_of, total_of
-from rafter_kv.data.search.results.reducers import ACCUMULATORS, Accumulator, sort_key
+from rafter_kv.data.search.results.reducers import ACCUMULATORS, Accumulator, Quantile, sort_key
 from rafter_kv.data.values.long_sort import Selection
-from rafter_kv.results import draining
 
 GROUPS_MAX: Final = 250_000
 """The groups of a GROUPBY, times its reducers."""
+_SORTED_GROUPS: Final = 256
+_PAGE_ROWS: Final = STEPS_PER_SLICE // HIT_COST
 _COMBINATIONS_MAX: Final = 1024
 """The groups that the lists in one row may put it in."""
-_WAITING_MAX: Final = 4096
-_BATCH_MIN: Final = 4
 
 
 class _Stage:
@@ -60,10 +59,16 @@ class _Passing(_Stage):
     def ending(self) -> Incremental[None]:
         return self._following.ending()
 
-    def _passing_all(self, rows: Iterable[Row]) -> Incremental[None]:
-        for page in pages_of(rows, HIT_COST):
-            yield from self._following.adding(page)
-            yield len(page)
+    def _passing_all(self, pages: list[list[Any]], count: int) -> Incremental[None]:
+        """Pass on the first rows of a `Selection`, whose items end with them."""
+        pages.reverse()
+        while pages and count:
+            items = pages.pop()[:count]
+            count -= len(items)
+            for begin in range(0, len(items), _PAGE_ROWS):
+                rows = [item[-1] for item in items[begin : begin + _PAGE_ROWS]]
+                yield from self._following.adding(rows)
+                yield len(rows)
         yield from self._following.ending()
 
 
@@ -118,8 +123,7 @@ class _Sorting(_Passing):
     def ending(self) -> Incremental[None]:
         self.omit(max(0, self._seen - self._count))
         pages = yield from self._selection.ordered()
-        rows = (item[-1] for page in draining(pages) for item in page)
-        yield from self._passing_all(row for row, _ in zip(rows, range(self._count), strict=False))
+        yield from self._passing_all(pages, min(self._count, self._seen))
 
 
 class _Grouping(_Passing):
@@ -127,9 +131,6 @@ class _Grouping(_Passing):
         super().__init__(following)
         self._step = step
         self._groups: dict[tuple[Value, ...], list[Accumulator]] = {}
-        self._waiting: dict[tuple[Value, ...], list[Row]] = {}
-        """By group, the rows that its reducers will take together."""
-        self._waiting_count = 0
         self._kept_bytes = 0
         """Values count in each group that has them, since each may be printed."""
 
@@ -137,60 +138,78 @@ class _Grouping(_Passing):
         """Ignore the rows, since the total now counts groups."""
 
     def adding(self, rows: list[Row]) -> Incremental[None]:
-        names, waiting = self._step.names, self._waiting
+        names, cost = self._step.names, 0
         for row in rows:
-            values = (*map(row.get, names),)
-            if (others := waiting.get(values)) is not None:
-                others.append(row)
-                continue
-            for key in _keys_of(values):
-                waiting.setdefault(key, []).append(row)
-                self._waiting_count += 1
-                yield 2 + len(names)
-        self._waiting_count += len(rows)
-        yield len(rows) * (1 + len(names)) // 2
-        if self._waiting_count >= _WAITING_MAX:
-            yield from self._reducing()
+            values = tuple([row.get(name) for name in names])
+            group = self._groups.get(values)
+            if group is not None:
+                cost += self._reduce(group, row)
+            elif all(_is_key(value) for value in values):
+                cost += self._reduce(self._group_of(values), row)
+            else:
+                for key in _keys_of(values):
+                    yield self._reduce(self._group_of(key), row)
+            if cost >= STEPS_PER_SLICE:
+                yield cost
+                cost = 0
+        yield cost
 
-    def _reducing(self) -> Incremental[None]:
-        waiting, self._waiting, self._waiting_count = self._waiting, {}, 0
-        reducers = self._step.reducers
-        for key, rows in waiting.items():
-            group = self._groups.get(key)
-            if group is None:
-                group = self._groups[key] = [ACCUMULATORS[r.function](r) for r in reducers]
-                self._kept_bytes += size_of(key)
+    def _group_of(self, key: tuple[Value, ...]) -> list[Accumulator]:
+        group = self._groups.get(key)
+        if group is None:
+            reducers = self._step.reducers
+            group = self._groups[key] = [ACCUMULATORS[each.function](each) for each in reducers]
+            self._kept_bytes += size_of(key)
+            check_size(size_bytes=self._kept_bytes)
+            if len(self._groups) * max(1, len(reducers)) > GROUPS_MAX:
+                raise error(f"GROUPBY would compute more than {GROUPS_MAX} values")
+        return group
+
+    def _reduce(self, group: list[Accumulator], row: Row) -> int:
+        """Give a row to the reducers of a group, and return the cost."""
+        cost = 1 + len(self._step.names) // 2
+        for accumulator in group:
+            before = accumulator.kept_bytes
+            accumulator.add(row)
+            value = row.get(accumulator.reducer.source)
+            cost += 1 + (len(value) if isinstance(value, tuple) else 0)
+            if accumulator.kept_bytes != before:
+                self._kept_bytes += accumulator.kept_bytes - before
                 check_size(size_bytes=self._kept_bytes)
-                if len(self._groups) * max(1, len(reducers)) > GROUPS_MAX:
-                    raise error(f"GROUPBY would compute more than {GROUPS_MAX} values")
-                yield 1
-            for accumulator in group:
-                if len(rows) >= _BATCH_MIN and accumulator.add_all(rows):
-                    yield 4 + len(rows) // 4
-                    continue
-                for row in rows:
-                    self._kept_bytes -= accumulator.kept_bytes
-                    accumulator.add(row)
-                    self._kept_bytes += accumulator.kept_bytes
-                    check_size(size_bytes=self._kept_bytes)
-                    value = row.get(accumulator.reducer.source)
-                    yield 2 + (len(value) if isinstance(value, tuple) else 0)
+        return cost
 
     def ending(self) -> Incremental[None]:
-        yield from self._reducing()
         names, selection = self._step.names, Selection(len(self._groups), False)
+        page: list[object] = []
+        cost = 0
         while self._groups:
-            page = []
-            for _ in range(min(len(self._groups), 256)):
-                key, group = self._groups.popitem()
-                row = dict(zip(names, key, strict=True))
-                for accumulator in group:
+            key, group = self._groups.popitem()
+            row: Row = {}
+            item: list[object] = []  # which is flat, since nested tuples compare slowly
+            for at, value in enumerate(key):
+                row[names[at]] = value
+                item.extend(rank_of(value))
+            for accumulator in group:
+                if isinstance(accumulator, Quantile):
                     row[accumulator.reducer.name] = yield from accumulator.finishing()
-                page.append((rank_of(key), len(self._groups), row))
-            selection.add(page)
-            yield 2 * len(page)
+                else:
+                    row[accumulator.reducer.name] = accumulator.value()
+            item.append(row)
+            page.append(item)
+            cost += 2 + 2 * len(group)
+            if len(page) == _SORTED_GROUPS or not self._groups:
+                selection.add(page)
+                page = []
+            if cost >= STEPS_PER_SLICE or not page:
+                yield cost
+                cost = 0
         pages = yield from selection.ordered()
-        yield from self._passing_all(item[-1] for page in draining(pages) for item in page)
+        yield from self._passing_all(pages, GROUPS_MAX)
+
+
+def _is_key(value: Value) -> bool:
+    """Return whether a value is its own group, unlike a list or NaN."""
+    return not math.isnan(value) if isinstance(value, float) else not isinstance(value, tuple)
 
 
 def _keys_of(values: Sequence[Value]) -> Iterable[tuple[Value, ...]]:
@@ -198,8 +217,7 @@ def _keys_of(values: Sequence[Value]) -> Iterable[tuple[Value, ...]]:
     choices = [each or (None,) if isinstance(each, tuple) else (each,) for each in values]
     if math.prod(map(len, choices)) > _COMBINATIONS_MAX:
         raise error(f"GROUPBY would put a row in more than {_COMBINATIONS_MAX} groups")
-    # NaN equals only itself.
-    return product(*[[v if v == v else math.nan for v in each] for each in choices])
+    return product(*[[v if v == v else NAN for v in each] for each in choices])
 
 
 def _stages(steps: Sequence[Step], last: _Stage) -> _Stage:
@@ -218,15 +236,15 @@ def _stages(steps: Sequence[Step], last: _Stage) -> _Stage:
     return stage
 
 
-def aggregating(request: Request, parts: Sequence[Part]) -> Incremental[tuple[int, list[Row]]]:
+def aggregating(request: Request, parts: list[Part]) -> Incremental[tuple[int, list[Row]]]:
     """Return the number of rows before any limit, and those of the reply. Raises CommandError."""
     assert request.pipeline is not None
     check_size(rows=total_of(parts))
     last = _Stage()
     first = _stages(request.pipeline.steps, last)
-    scale = yield from scale_of(request, parts)
-    for hits in pages_of(merged(parts, False), HIT_COST):
-        rows = [{SCORE: scale(hit[2])} | hit[3] if request.has_scores else hit[3] for hit in hits]
+    scale = (yield from scale_of(request, parts)) if request.has_scores else None
+    for hits in merged(parts, False):
+        rows = [hit[3] if scale is None else {SCORE: scale(hit[2])} | hit[3] for hit in hits]
         yield from first.adding(cast("list[Row]", rows))
         yield HIT_COST * len(hits)
     yield from first.ending()

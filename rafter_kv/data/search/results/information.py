@@ -9,7 +9,8 @@ from typing import Any, Final
 
 from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.schema import FLAGS, Field, Kind, Schema, schema_of
-from rafter_kv.data.search.parts import Details, Failure, Summary, check_size, decode
+from rafter_kv.data.search.parts import check_size, decode
+from rafter_kv.data.search.summaries import Details, Failure, Summary
 from rafter_kv.data.state.kinds.indexes import DEFINITION_FIELD
 from rafter_kv.data.values.long_sort import sort_incrementally
 from rafter_kv.results import EITHER, MAP, SET, PagedArray, Result

@@ -11,14 +11,15 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.slices import Incremental
 from rafter_kv.data.search.language.arguments import error
 from rafter_kv.data.search.language.steps import Order, Reducer
-from rafter_kv.data.search.language.values import Row, Value, maybe_number, rank_of, size_of
+from rafter_kv.data.search.language.values import NAN, Row, Value, maybe_number, rank_of, size_of
 from rafter_kv.data.search.parts import RESULTS_MAX
 from rafter_kv.data.values.long_sort import Selection
 
 _PAGE: Final = 512
 _ITEM_BYTES: Final = 32
 """The overhead of a value in a set."""
-_SUM_MAX: Final = 1e300
+_ADDED_MAX: Final = 1e280
+"""No sum of doubles up to this size overflows."""
 _SCALE_BITS: Final = 1074
 """Every finite double is an integer after a shift by this much."""
 
@@ -28,7 +29,7 @@ class _Reversed:
 
     __slots__ = ("rank",)
 
-    def __init__(self, rank: tuple[int, Any]) -> None:
+    def __init__(self, rank: Any) -> None:  # noqa: ANN401 - as `rank_of` has it
         self.rank = rank
 
     def __eq__(self, other: object) -> bool:
@@ -38,7 +39,7 @@ class _Reversed:
         return hash(self.rank)
 
     def __lt__(self, other: _Reversed) -> bool:
-        return other.rank < self.rank
+        return bool(other.rank < self.rank)
 
 
 def sort_key(row: Row, order: Order) -> list[Any]:
@@ -48,7 +49,8 @@ def sort_key(row: Row, order: Order) -> list[Any]:
         kind, value = rank_of(row.get(name))
         if is_descending:
             value = _Reversed(value) if kind else -value
-        key += kind, value
+        key.append(kind)
+        key.append(value)
     return key
 
 
@@ -67,104 +69,96 @@ class Accumulator:
         """Take a row."""
         self._count += 1
 
-    def add_all(self, _rows: list[Row], /) -> bool:
-        """Take several rows, if that is much faster than one by one; return whether it has."""
-        return False
-
     def value(self) -> Value:
         """Return the result."""
         return float(self._count)
 
-    def finishing(self) -> Incremental[Value]:
-        """Return the result, however long that takes."""
-        yield 2
-        return self.value()
-
-
-class _Count(Accumulator):
-    __slots__ = ()
-
-    def add_all(self, rows: list[Row], /) -> bool:
-        self._count += len(rows)
-        return True
-
-
-def _floats(rows: list[Row], name: bytes) -> list[float] | None:
-    """Return the values that some rows have for a property, if these are all numbers."""
-    values: list[Any] = [value for row in rows if (value := row.get(name)) is not None]
-    return values if {*map(type, values)} <= {float} else None
-
 
 class _Moments(Accumulator):
-    """SUM, AVG and STDDEV. Sums are exact, so the order of the rows does not matter."""
+    """SUM, AVG and STDDEV. Sums are exact, so the order of the rows does not matter.
 
-    __slots__ = ("_beyond", "_squares", "_sum")
+    The sum is that of two doubles, and of a scaled integer that takes what they cannot hold.
+    """
+
+    __slots__ = ("_beyond", "_high", "_is_deviation", "_low", "_squares", "_sum")
 
     def __init__(self, reducer: Reducer) -> None:
         super().__init__(reducer)
+        self._is_deviation = reducer.function == b"STDDEV"
         self._sum = self._squares = 0
-        self._beyond = 0.0
+        self._high = self._low = self._beyond = 0.0
 
     def add(self, row: Row, /) -> None:
-        number = maybe_number(row.get(self.reducer.source))
-        if number is None:
+        found = maybe_number(row.get(self.reducer.source))
+        if found is None:
             return
+        number: float = found
         self._count += 1
-        if not math.isfinite(number):
+        if math.isinf(number) or math.isnan(number):
             self._beyond += number
-        else:
-            self._add_finite(number)
-
-    def add_all(self, rows: list[Row], /) -> bool:
-        numbers = None if self.reducer.function == b"STDDEV" else _floats(rows, self.reducer.source)
-        if numbers is None or not sum(map(abs, numbers)) < _SUM_MAX:
-            return False
-        self._count += len(numbers)
-        while rounded := math.fsum(numbers):  # each round adds what the last has rounded off
-            self._add_finite(rounded)
-            numbers.append(-rounded)
-        return True
-
-    def _add_finite(self, number: float) -> None:
-        numerator, denominator = number.as_integer_ratio()
-        shift = _SCALE_BITS + 1 - denominator.bit_length()
-        self._sum += numerator << shift
-        if self.reducer.function == b"STDDEV":
+        elif self._is_deviation:
+            numerator, shift = _scaled(number)
+            self._sum += numerator << shift
             self._squares += (numerator * numerator) << (2 * shift)
+        elif abs(number) > _ADDED_MAX:
+            self._sum += _as_integer(number)
+        else:
+            self._high, rest = _two_sum(self._high, number)
+            self._low, rest = _two_sum(self._low, rest)
+            if rest:
+                self._sum += _as_integer(rest)
 
     def value(self) -> Value:
-        count, function = self._count, self.reducer.function
+        count = self._count
         if self._beyond:
-            return math.nan if function == b"STDDEV" else self._beyond
+            return math.nan if self._is_deviation else self._beyond
+        divisor = count or 1 if self.reducer.function == b"AVG" else 1
+        if not (self._is_deviation or self._sum or self._low):
+            return self._high / float(divisor)
+        total = self._sum + _as_integer(self._high) + _as_integer(self._low)
         try:
-            if function != b"STDDEV":
-                return self._sum / ((count or 1 if function == b"AVG" else 1) << _SCALE_BITS)
-            spread = count * self._squares - self._sum * self._sum
-            return (
-                math.sqrt(spread / ((count * (count - 1)) << (2 * _SCALE_BITS))) if spread else 0.0
-            )
+            if not self._is_deviation:
+                return total / (divisor << _SCALE_BITS)
+            spread = count * self._squares - total * total
+            if not spread:
+                return 0.0
+            return math.sqrt(spread / ((count * (count - 1)) << (2 * _SCALE_BITS)))
         except OverflowError:
-            return -math.inf if self._sum < 0 and function != b"STDDEV" else math.inf
+            return -math.inf if total < 0 and not self._is_deviation else math.inf
+
+
+def _two_sum(one: float, other: float) -> tuple[float, float]:
+    """Return the rounded sum of two doubles, and exactly what the rounding has lost."""
+    total = one + other
+    part = total - one
+    return total, (one - (total - part)) + (other - part)
+
+
+def _scaled(number: float) -> tuple[int, int]:
+    """Return an integer, and the shift that makes it a double times 2 ** _SCALE_BITS."""
+    numerator, denominator = number.as_integer_ratio()
+    return numerator, _SCALE_BITS + 1 - denominator.bit_length()
+
+
+def _as_integer(number: float) -> int:
+    numerator, shift = _scaled(number)
+    return numerator << shift
 
 
 class _Extreme(Accumulator):
     """MIN and MAX."""
 
-    __slots__ = ("_best",)
+    __slots__ = ("_best", "_is_least")
 
     def __init__(self, reducer: Reducer) -> None:
         super().__init__(reducer)
-        self._best = math.inf if reducer.function == b"MIN" else -math.inf
+        self._is_least = reducer.function == b"MIN"
+        self._best = math.inf if self._is_least else -math.inf
 
     def add(self, row: Row, /) -> None:
         number = maybe_number(row.get(self.reducer.source))
-        if number is not None:
-            self._best = (min if self.reducer.function == b"MIN" else max)(self._best, number)
-
-    def add_all(self, rows: list[Row], /) -> bool:
-        if numbers := _floats(rows, self.reducer.source):
-            self._best = (min if self.reducer.function == b"MIN" else max)(self._best, *numbers)
-        return numbers is not None
+        if number is not None and (number < self._best if self._is_least else number > self._best):
+            self._best = number
 
     def value(self) -> Value:
         return self._best
@@ -182,7 +176,7 @@ class _Distinct(Accumulator):
     def add(self, row: Row, /) -> None:
         value = row.get(self.reducer.source)
         for each in value if isinstance(value, tuple) else (value,):
-            item = each if each == each else math.nan
+            item = each if each == each else NAN
             if item is not None and item not in self._values:
                 self._values[item] = None
                 self.kept_bytes += _ITEM_BYTES + size_of(item)
@@ -241,7 +235,7 @@ class _Sample(Accumulator):
         return tuple(self._values)
 
 
-class _Quantile(Accumulator):
+class Quantile(Accumulator):
     """QUANTILE, exactly and by nearest rank."""
 
     __slots__ = ("_numbers",)
@@ -257,6 +251,7 @@ class _Quantile(Accumulator):
             self.kept_bytes += self._numbers.itemsize
 
     def finishing(self) -> Incremental[Value]:
+        """Return the result, in place of `value`, since that takes long."""
         rank = max(1, math.ceil(len(self._numbers) * self.reducer.number))
         selection = Selection(rank, False)
         for begin in range(0, len(self._numbers), _PAGE):
@@ -270,7 +265,7 @@ class _Quantile(Accumulator):
 
 
 ACCUMULATORS: Final[dict[bytes, type[Accumulator]]] = {
-    b"COUNT": _Count,
+    b"COUNT": Accumulator,
     b"SUM": _Moments,
     b"AVG": _Moments,
     b"STDDEV": _Moments,
@@ -281,5 +276,5 @@ ACCUMULATORS: Final[dict[bytes, type[Accumulator]]] = {
     b"TOLIST": _Distinct,
     b"FIRST_VALUE": _First,
     b"RANDOM_SAMPLE": _Sample,
-    b"QUANTILE": _Quantile,
+    b"QUANTILE": Quantile,
 }

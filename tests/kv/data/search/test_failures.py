@@ -3,8 +3,8 @@
 import pytest
 
 from rafter_core.slices import finish
+from rafter_kv.data.search.indexing import extraction
 from rafter_kv.data.search.indexing.follower import EVICTION_SECONDS
-from rafter_kv.data.search.indexing.row_columns import NumericColumn
 from rafter_kv.data.search.protocol import BUILDING
 from rafter_kv.data.state.key_usage import UsageRules
 from rafter_kv.data.state.victims import Victims
@@ -68,7 +68,7 @@ def test_an_exception_costs_only_its_index(error: type[Exception], code: str) ->
     store = Store()
     shard = Shard(store.groups[0])
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(NumericColumn, "add", fail)
+        patch.setattr(extraction, "number_of", fail)
         store.write("HSET a n 1", "FT.CREATE i SCHEMA n NUMERIC", "FT.CREATE j SCHEMA n TAG")
         for _ in range(20):
             shard.rest(1)

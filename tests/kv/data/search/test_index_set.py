@@ -188,7 +188,7 @@ def test_a_search_sees_writes_that_were_applied_while_another_is_suspended() -> 
 def test_a_dropped_index_is_freed_without_the_garbage_collector(command: str) -> None:
     store = three()
     keyspace = store.groups[0].machine.databases.first
-    index = weakref.ref(next(iter(followers_of(keyspace))).index)
+    index = weakref.ref(next(iter(followers_of(keyspace))).index.deadlines)  # only it has these
     gc.disable()
     try:
         store.write(words_of(command))

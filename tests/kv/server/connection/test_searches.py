@@ -52,12 +52,22 @@ def test_a_search_is_repeated_even_if_the_node_is_shutting_down(served, monkeypa
 @pytest.mark.parametrize("locks", [False, True])
 def test_a_suspended_search_is_resumed(served, monkeypatch, locks: bool) -> None:
     server, client = served
-    monkeypatch.setattr(portions, "INLINE_BUDGET", 0)
+    monkeypatch.setattr(portions, "PORTION_COST_MIN", 0)
     monkeypatch.setattr(portions, "PORTION_SECONDS", -1)
     if locks:
         monkeypatch.setattr(Follower, "redeem", lambda *_: None)
     assert client.pipeline(SEARCH, "DEL a", SEARCH) == [[2, b"a", b"b"], 1, [1, b"b"]]
     assert server.front_end.clients.searches_locked_total == 2 * locks
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("locks", [False, True])
+def test_a_search_that_is_always_forgotten_gives_up(served, monkeypatch, locks: bool) -> None:
+    _, client = served
+    monkeypatch.setattr(portions, "PORTION_COST_MIN", 0)
+    monkeypatch.setattr(portions, "PORTION_SECONDS", -1)
+    if locks:
+        monkeypatch.setattr(Follower, "redeem", lambda *_: None)
     monkeypatch.setattr(portions.Portions, "_keep", lambda *_: PENDING + "forgotten")
     assert "TRYAGAIN" in str(client.pipeline(SEARCH))
 

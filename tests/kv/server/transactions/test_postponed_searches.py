@@ -36,7 +36,7 @@ def client(front: FakeFrontEnd, monkeypatch) -> Iterator[Client]:
     with serving(front) as server, Client(server) as client:
         client.pipeline("SELECT 2", "FT.CREATE i PREFIX 3 a b c SCHEMA n NUMERIC")
         client.pipeline("HSET a n 1", "HSET b n 2", SUM)
-        monkeypatch.setattr(portions, "INLINE_BUDGET", 0)
+        monkeypatch.setattr(portions, "PORTION_COST_MIN", 0)
         monkeypatch.setattr(portions, "PORTION_SECONDS", -1)
         monkeypatch.setattr(searches, "CHECK_SECONDS", 0)
         monkeypatch.setattr(searches, "ASSURED_SECONDS", 0)

@@ -4,7 +4,7 @@ import pytest
 from pyroaring import BitMap
 
 from rafter_core.slices import finish
-from rafter_kv.data.search.indexing.arrays import as_array
+from rafter_kv.data.search.indexing.arrays import as_numbers
 from rafter_kv.data.search.indexing.extraction import Text
 from rafter_kv.data.search.indexing.word_columns import TextColumn
 
@@ -22,6 +22,6 @@ def test_words_are_counted_in_any_documents(count: int) -> None:
         ids = [column.vocabulary.ids[word] for word in sorted(wanted)]
         documents = BitMap(draw.sample(range(count), 1 + count // 2))
         uses = {at: sum(word in wanted for word in texts[at]) for at in documents}
-        counts = finish(column.counting(ids, documents, as_array(documents)))
-        assert counts.tolist() == [*uses.values()]
+        counts = finish(column.counting(ids, documents, as_numbers(documents)))
+        assert [*counts] == [*uses.values()]
         assert [*finish(column.having(ids, documents))] == [at for at in uses if uses[at]]
