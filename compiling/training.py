@@ -70,7 +70,7 @@ _HALF = _MANY[: len(_MANY) // 2]
 MEMBERS = (
     f"SADD many {_MANY}; SINTERCARD 2 many many; SREM many {_HALF}; SPOP many 300; DEL many; "
     f"HSET many {_MANY} {_MANY.upper()}; HMGET many {_MANY}; HDEL many {_HALF}; DEL many; "
-    f"ZADD many {_SCORED}; ZINTER 2 many many WITHSCORES; ZPOPMIN many 300; DEL many",
+    f"ZADD many {_SCORED}; ZINTER 2 many many WITHSCORES; ZPOPMIN many 300; DEL many"
 )
 """Commands on a collection of more than one bucket."""
 WRITES = ("SET string:K V", "SET fixed:K F")
@@ -111,7 +111,7 @@ PHASES = (
     (READS, 32, 1, 20),
     (WRITES, 24, 24, 8),
     (READS, 24, 24, 8),
-    (MEMBERS, 1, 1, 2),
+    ((MEMBERS,), 1, 1, 2),
     (MIXED, 1, 1, 150),
     (MIXED, 16, 2, 25),
     (VIEWS, 8, 1, 20),
