@@ -11,10 +11,12 @@ from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Incremental
 from rafter_kv.data.machine.steps import ONLY_KEY, listed_keys
 from rafter_kv.data.state.databases import split_database, with_database
+from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX
 from rafter_kv.results import SET, Result, is_error, needs_pages
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.contention import size_of
 from rafter_kv.server.transactions.division import Division
+from rafter_kv.server.transactions.excerpts import SIZE_RATIO_MIN
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.planner import Method, Plan
 from rafter_kv.server.transactions.read_pages import PAGE_KEYS, Page, Pages
@@ -25,6 +27,7 @@ from rafter_kv.slots import slot_of
 _SMALL_BYTES: Final = 16 << 10
 _SET_BYTES: Final = 1 << 10
 """What a set counts for in the size of a request, so that few share a round."""
+_MEMBERS_MAX: Final = 4096
 _SET_OPERATIONS: Final = frozenset((b"SINTER", b"SUNION", b"SDIFF"))
 
 
@@ -215,11 +218,11 @@ class SetsRequest(JoinedRequest):
     def _need(self) -> Need:
         if not self._has_sizes:
             self._has_sizes, self.attempts = True, 0
-            return Need.LOCKS if needs_pages(sum(self._results), 0) else Need.OTHER_READS
-        if not all(isinstance(result, list) for result in self._results):
-            return Need.LOCKS
-        count = sum([len(result) - 1 for result in self._results])  # they may have grown
-        return Need.LOCKS if needs_pages(count, 0) else Need.NOTHING
+            return Need.OTHER_READS if _may_travel(self._results) else Need.LOCKS
+        are_lists = all(isinstance(result, list) for result in self._results)
+        if are_lists and _may_travel([len(result) - 1 for result in self._results]):
+            return Need.NOTHING
+        return Need.LOCKS  # the members are long, or the sets have grown meanwhile
 
     def _read_at(self, at: int) -> list[bytes]:
         return [b"SMEMBERS" if self._has_sizes else b"SCARD", self._command[1 + at]]
@@ -347,6 +350,13 @@ def undivided(transaction: Transaction, table: SlotTable, chosen: Plan) -> ReadR
     if all(step.hash_slot >= 0 and step.command[0] in ONLY_KEY for step in steps):
         return SingleKeysRequest(transaction, table)
     return None
+
+
+def _may_travel(sizes: list[int]) -> bool:
+    """Tell whether sets are few enough to be joined at once, and lookups would save little."""
+    largest = max(sizes)
+    are_alike = largest <= max(PACKED_MEMBERS_MAX, SIZE_RATIO_MIN * min(sizes))
+    return are_alike and sum(sizes) <= _MEMBERS_MAX and not needs_pages(largest, 0)
 
 
 def _pieces(commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:
