@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import Incremental, as_list
 from rafter_kv.costs import INLINE_BUDGET, pages_of
 from rafter_kv.data.machine.steps import (
     ABORTED,
@@ -101,9 +101,9 @@ def as_tuples(commands: Sequence[Arguments]) -> Incremental[Sequence[Arguments]]
 
 def _first_expiry_ms(databases: Databases, watched: Arguments) -> int:
     """Return when the first of some watched keys, or of their fields, expires; -1 for never."""
-    first_ms = -1
-    for at in range(0, len(watched), 3):
-        due_ms = databases.find(DATABASE_NUMBERS[watched[at]]).next_change_ms(watched[at + 1])
+    first_ms, words = -1, as_list(watched)
+    for at in range(0, len(words), 3):
+        due_ms = databases.find(DATABASE_NUMBERS[words[at]]).next_change_ms(words[at + 1])
         if due_ms is not None and not 0 <= first_ms <= due_ms:
             first_ms = due_ms
     return first_ms
