@@ -1,6 +1,6 @@
 """Unions, intersections and differences of sorted sets, and of sets."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import repeat
 from math import isnan
 from typing import Final
@@ -74,16 +74,19 @@ class _Source:
         return 0.0 if isnan(score) else score
 
 
-def _add(total: float, score: float) -> float:
-    total += score
-    return 0.0 if isnan(total) else total
+_SUMMED: Final = 0
+_LOWEST: Final = 1
+_HIGHEST: Final = 2
+_AGGREGATES: Final = {b"SUM": _SUMMED, b"MIN": _LOWEST, b"MAX": _HIGHEST}
 
 
-_AGGREGATES: Final[dict[bytes, Callable[[float, float], float]]] = {
-    b"SUM": _add,
-    b"MIN": min,
-    b"MAX": max,
-}
+def _aggregated(aggregate: int, total: float, score: float) -> float:
+    """Return a total with one more score. To call one of three functions would box them."""
+    if aggregate == _SUMMED:
+        total += score
+        return 0.0 if isnan(total) else total
+    is_better = score < total if aggregate == _LOWEST else score > total
+    return score if is_better else total
 
 
 class _Request:
@@ -103,7 +106,7 @@ class _Request:
         if count > len(words):
             raise CommandError(SYNTAX_ERROR)
         self.sources = [_Source(keyspace.read(key, now_ms)) for key in words[:count]]
-        self.aggregate = _AGGREGATES[b"SUM"]
+        self.aggregate = _SUMMED
         self.has_scores = False
         self.limit = 0
         self._parse(name, words[count:])
@@ -153,7 +156,7 @@ def _union(request: _Request) -> Incremental[Table]:
                 if is_first:
                     scores.add(member, weighted)
                 elif (total := scores.exchange(member, weighted)) is not None:
-                    scores.put(member, aggregate(total, weighted))
+                    scores.put(member, _aggregated(aggregate, total, weighted))
             yield 2 * len(items)
             if scores.is_overfull:
                 yield from scores.settle()
@@ -172,7 +175,7 @@ def _intersection(request: _Request) -> Iterator[list[Entry]]:
                 found = other.score(lookups[at], member)
                 if found is None:
                     break
-                total = aggregate(total, found * other.weight)
+                total = _aggregated(aggregate, total, found * other.weight)
             else:
                 page.append((total, member))
         yield page

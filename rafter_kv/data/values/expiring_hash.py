@@ -137,7 +137,7 @@ class ExpiringHash(HashValue):
         is_due = 0 < self.first_deadline_ms() <= now_ms and 0 < self.deadline_ms(field) <= now_ms
         return None if is_due else self.get(field)
 
-    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int) -> list[Any]:
+    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int, /) -> list[Any]:
         if 0 < self.first_deadline_ms() <= now_ms:
             return [self.get_at(field, now_ms) for field in members]
         return super().replies_for(lookup, members, now_ms)

@@ -50,7 +50,7 @@ class SetValue(TableCollection):
     def has(self, member: bytes) -> bool:
         return self.table.get(member) is not None
 
-    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int) -> list[Any]:  # noqa: ARG002
+    def replies_for(self, lookup: Lookup, members: list[bytes], _now_ms: int, /) -> list[Any]:
         """Return 1 for each member that is there, and 0 for any other."""
         return [int(lookup.get(member) is not None) for member in members]
 

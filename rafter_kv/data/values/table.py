@@ -540,7 +540,7 @@ class Table:
     @property
     def change_cost(self) -> int:
         """The cost of changing one member."""
-        if self.is_gathering:
+        if isinstance(self._buckets[0], DictBucket):
             return 1
         return CHANGE_COST if self._owned is None else SHARED_COST
 

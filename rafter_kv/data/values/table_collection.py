@@ -28,7 +28,7 @@ class TableCollection(Collection):
     def __len__(self) -> int:
         return len(self.table)
 
-    def replies_for(self, lookup: Lookup, members: list[bytes], now_ms: int) -> list[Any]:  # noqa: ARG002
+    def replies_for(self, lookup: Lookup, members: list[bytes], _now_ms: int, /) -> list[Any]:
         """Return the value of each member at a time, or None. `lookup` is one of `table`."""
         return [lookup.get(member) for member in members]
 
