@@ -1,6 +1,8 @@
 """SORT gives what a plain sort would, whichever way its size and its texts make it take."""
 
+from collections.abc import Callable
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -30,12 +32,13 @@ def test_elements_and_their_weights_come_in_the_order_of_a_plain_sort(
     keyspace.put(b"list", ListValue(elements))
     for element, weight in weights.items():
         keyspace.put(b"w" + element, weight)
-    for options, key in {
+    keys: dict[str, Callable[[bytes], Any]] = {
         "": int,
         "ALPHA": bytes,
         "BY w*": lambda each: (float(weights.get(each) or 0), each),
         "BY w* ALPHA": lambda each: (each in weights, weights.get(each, b"")),
-    }.items():
+    }
+    for options, key in keys.items():
         expected = sorted(elements, key=key, reverse=is_descending)[1:count]
         found = sorted_by(keyspace, f"{options} {order} LIMIT 1 {count - 1} GET # GET w*")
         assert found == [word for each in expected for word in (each, weights.get(each))]
