@@ -12,7 +12,6 @@ from rafter_kv.data.search.contents import (
     Loaded,
     content_at,
     field_of,
-    loading,
     loading_all,
     value_of,
 )
@@ -69,6 +68,8 @@ class Loader:
         """Those whose distances are wanted."""
         sources = [each for each in wanted.values() if each not in targets and each != KEY]
         self._reads_content = self._is_whole or bool(sources)
+        self.is_quick = not (self._is_whole or schema.is_json)
+        """Whether `picked` has all values of a document."""
         self.wants_only_distances = (
             not self._is_whole
             and all(source in targets for source in wanted.values())
@@ -117,36 +118,57 @@ class Loader:
         self, content: Content | None, key: bytes, distances: dict[bytes, float], now_ms: int
     ) -> Incremental[Loaded]:
         """Return the values of a document. `distances` has each of `targets`, perhaps as NaN."""
-        schema, loaded, parts = self._schema, {}, []
-        if self._paths is not None and isinstance(content, Document):
-            text = yield from content.text()
-            parts = yield from self._paths.splitting(text)
-        value: bytes | float | None
+        selected: Loaded = {}
+        if isinstance(content, Document):
+            selected = yield from self._selecting(content)
+        loaded = self.picked(content, key, distances, now_ms, selected)
+        if not self._is_whole or content is None:
+            return loaded
+        whole = yield from loading_all(content, now_ms)
+        return loaded | whole | loaded if loaded else whole
+
+    def _selecting(self, document: Document) -> Incremental[Loaded]:
+        """Return the wanted values of a JSON document by name."""
+        selected: Loaded = {}
+        if self._paths is None:
+            return selected
+        text = yield from document.text()
+        parts = yield from self._paths.splitting(text)
         size_bytes = 0
+        for name, source in self._wanted:
+            if source not in self._places:
+                continue
+            nodes = yield from selecting(*parts[self._places[source]])
+            value = (yield from value_of(nodes[0], self._is_typed)) if nodes else None
+            if value is not None:
+                selected[name] = value
+            if isinstance(value, bytes):  # each is a copy
+                size_bytes += len(value)
+                check_size(size_bytes=size_bytes)
+        return selected
+
+    def picked(
+        self,
+        content: Content | None,
+        key: bytes,
+        distances: dict[bytes, float],
+        now_ms: int,
+        selected: Loaded | None = None,
+    ) -> Loaded:
+        """Return the values that are wanted by name. Those of JSON must be `selected` already."""
+        loaded: Loaded = {}
+        value: bytes | float | None
         for name, source in self._wanted:
             if distances and source in distances:
                 value = self._printed(distances[source])
             elif source == KEY:
                 value = key
-            elif parts and source in self._places:
-                nodes = yield from selecting(*parts[self._places[source]])
-                if not nodes:
-                    continue
-                value = yield from value_of(nodes[0], self._is_typed)
-                if isinstance(value, bytes):  # each is a copy
-                    size_bytes += len(value)
-                    check_size(size_bytes=size_bytes)
-            elif isinstance(content, Document):
-                value = yield from loading(content, schema, source, now_ms, self._is_typed)
-            elif content is not None:
-                value = field_of(content, schema, source, now_ms, self._is_typed)
+            elif content is None or isinstance(content, Document):
+                value = None if selected is None else selected.get(name)
+            else:
+                value = field_of(content, self._schema, source, now_ms, self._is_typed)
                 if self._is_typed and name in self._folded and isinstance(value, bytes):
                     value = folded(value)
-            else:
-                value = None
             if value is not None:
                 loaded[name] = value
-        if not self._is_whole or content is None:
-            return loaded
-        whole = yield from loading_all(content, now_ms)
-        return loaded | whole | loaded if loaded else whole
+        return loaded

@@ -123,7 +123,11 @@ class Pager:
                 # A longer text is shared with the keyspace.
                 reading.copied_bytes += 2 * _OBJECT_BYTES + min(len(content), PACKED_TEXT_BYTES_MAX)
             else:
-                loaded = yield from loader.loading(content, key, batch.distances_of(row), now_ms)
+                distances = batch.distances_of(row)
+                if loader.is_quick:
+                    loaded = loader.picked(content, key, distances, now_ms)
+                else:
+                    loaded = yield from loader.loading(content, key, distances, now_ms)
                 batch.documents[row], size_bytes = loaded, _size_of(loaded)
                 reading.copied_bytes += size_bytes + _OBJECT_BYTES * (1 + len(loaded))
                 self._taken_bytes += size_bytes

@@ -185,10 +185,10 @@ class VectorColumn(DenseColumn):
         norms, exact = self._norms[numbers], query.astype(np.float64)
         norm = math.sqrt(exact.dot(exact))
         norm = norm if _NORMS[0] < norm < _NORMS[1] else np.nan
-        margin: Array | float
         if self.form.metric == b"COSINE":
-            middle, margin = 1.0 - products / (norms * norm), self._margin
-        elif self.form.metric == b"IP":
+            cosines = products / (norms * norm)
+            return 1 - self._margin - cosines, 1 + self._margin - cosines
+        if self.form.metric == b"IP":
             middle = 1 - products.astype(np.float64)
             margin = norms * (norm * self._margin) + 1e-15
         else:
@@ -211,10 +211,14 @@ class VectorColumn(DenseColumn):
             yield 8 * cost_of(vectors.size // 4)
         return distances
 
-    @np.errstate(all="ignore")
     def _measured(self, vectors: Array, query: Array) -> Array:
         """Return distances as Redis defines them. That of L2 is squared."""
-        rows = vectors.astype(np.float64)
+        if self._dtype is np.float32:  # whose products cannot overflow a double
+            return self._distances_of(vectors.astype(np.float64), query)
+        with np.errstate(all="ignore"):
+            return self._distances_of(vectors, query)
+
+    def _distances_of(self, rows: Array, query: Array) -> Array:
         if self.form.metric == b"COSINE":
             squares = _sum(rows * rows, 1)
             return cosine_distances(_sum(rows * query, 1), squares, float(_sum(query * query)))
