@@ -269,7 +269,8 @@ def test_reads_of_what_an_earlier_batch_creates_are_counted() -> None:
 
 def test_a_step_that_is_renumbered_during_its_dry_run_keeps_the_new_session() -> None:
     bench = Limited()
-    steps = [[TOGETHER], [b"RAFTER.DECIDE", b"7"], *[[b"SORT", b"set", b"STORE", b"c"]] * 9]
+    sort = [b"SORT", b"set", b"BY", b"weight:*", b"STORE", b"c"]
+    steps = [[TOGETHER], [b"RAFTER.DECIDE", b"7"], *[sort] * 12]
     bench.send("step", *steps, origin=COORDINATOR)
     bench.turn()
     assert bench.scripts.is_evaluating
