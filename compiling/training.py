@@ -73,6 +73,14 @@ MEMBERS = (
     f"ZADD many {_SCORED}; ZINTER 2 many many WITHSCORES; ZPOPMIN many 300; DEL many"
 )
 """Commands on a collection of more than one bucket."""
+_KEYS = " ".join(f"batch:{number}" for number in range(200))
+_BITS = " ".join(f"SET u1 {number * 7919} 1" for number in range(100))
+BATCHES = (
+    f"MSET {_KEYS} {_KEYS.upper()}; MGET {_KEYS}; DEL {_KEYS}",
+    f"BITFIELD bits {_BITS}; PFADD seen {_KEYS}",
+    "SADD some K N; SADD more N; SINTER some more; XREAD COUNT 2 STREAMS stream:N stream:0 0 0",
+)
+"""Commands on many keys, or with many arguments."""
 WRITES = ("SET string:K V", "SET fixed:K F")
 READS = ("GET string:K", "GET fixed:K")
 MIXED = (
@@ -112,6 +120,7 @@ PHASES = (
     (WRITES, 24, 24, 8),
     (READS, 24, 24, 8),
     ((MEMBERS,), 1, 1, 2),
+    (BATCHES, 2, 1, 12),
     (MIXED, 1, 1, 150),
     (MIXED, 16, 2, 25),
     (VIEWS, 8, 1, 20),
