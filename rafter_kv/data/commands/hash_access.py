@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from rafter_core.slices import Incremental
 from rafter_kv.data.commands.long_commands import run_inline
-from rafter_kv.data.state.expired_fields import remove_named_fields
+from rafter_kv.data.state.expired_fields import remove_named_fields, removing_named_fields
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import Value
 from rafter_kv.data.values.expiring_hash import ExpiringHash
@@ -31,6 +31,21 @@ def take_hash(keyspace: KeySpace, key: bytes, names: Arguments, now_ms: int) -> 
     return fields
 
 
+def changing_hash(
+    keyspace: KeySpace,
+    arguments: Arguments,
+    now_ms: int,
+    change: Callable[[KeySpace, Arguments, HashValue | None], Result],
+) -> Incremental[Result]:
+    """Do as `take_hash` for a command with many arguments, and then execute its `change`."""
+    fields = _as_hash(keyspace.take(arguments[1], now_ms))
+    if isinstance(fields, ExpiringHash):
+        has_removed = yield from removing_named_fields(fields, arguments, now_ms)
+        if has_removed:
+            keyspace.changed(arguments[1], fields, b"hexpired")
+    return (yield from _finishing(change(keyspace, arguments, fields)))
+
+
 def of_live_fields(fields: HashValue, now_ms: int, read: Callable[[HashValue], Result]) -> Result:
     """Apply `read` to a hash without its expired fields."""
     if isinstance(fields, ExpiringHash) and fields.expired_count(now_ms):
@@ -42,7 +57,10 @@ def _reading_copy(
     fields: ExpiringHash, now_ms: int, read: Callable[[HashValue], Result]
 ) -> Incremental[Result]:
     live = yield from fields.without_expired(now_ms)
-    result = read(live)
+    return (yield from _finishing(read(live)))
+
+
+def _finishing(result: Result) -> Incremental[Result]:
     if isinstance(result, LongCommand):
         return (yield from result.executed())
     return result

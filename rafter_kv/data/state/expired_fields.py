@@ -34,6 +34,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import STEPS_PER_SLICE, Incremental
+from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.state.key_changes import COMMAND
 from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.packed_collection import MEMBERS_MAX
@@ -102,7 +104,21 @@ def remove_named_fields(fields: ExpiringHash, names: Arguments, now_ms: int) -> 
     """
     if not fields.remove_expired(now_ms, _FIELDS_PER_WRITE):
         return False
+    _remove_if_expired(fields, names, now_ms)
+    return True
+
+
+def removing_named_fields(fields: ExpiringHash, names: Arguments, now_ms: int) -> Incremental[bool]:
+    """Like `remove_named_fields`, for many names."""
+    if not remove_named_fields(fields, (), now_ms):
+        return False
+    for at in range(0, len(names), CHANGES_PER_PAGE):
+        _remove_if_expired(fields, names[at : at + CHANGES_PER_PAGE], now_ms)
+        yield STEPS_PER_SLICE
+    return True
+
+
+def _remove_if_expired(fields: ExpiringHash, names: Arguments, now_ms: int) -> None:
     for name in names:
         if 0 < fields.deadline_ms(name) <= now_ms:
             fields.remove(name)
-    return True

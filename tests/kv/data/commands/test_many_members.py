@@ -14,11 +14,12 @@ from rafter_kv.data.commands.table import OPERATIONS
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.bucket import digest_of, tag_of
+from rafter_kv.data.values.expiring_hash import ExpiringHash
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from rafter_kv.data.values.table import GATHERED_MAX
 from rafter_kv.data.values.table_collection import TableCollection
-from rafter_kv.results import SET, LongResult
+from rafter_kv.results import SET, LongCommand, LongResult
 
 
 def run(keyspace: KeySpace, *words: object) -> Any:
@@ -119,7 +120,7 @@ def filled_twice(name: str, size: int, is_idle: bool) -> tuple[KeySpace, KeySpac
     keyspaces = Databases().first, Databases().first
     for keyspace in keyspaces:
         for words in words_of(name, names(range(size)), Random(size)):
-            run(keyspace, name.split()[0], "a", *words)
+            run(keyspace, name.split(maxsplit=1)[0], "a", *words)
         if is_idle:
             value = keyspace.take(b"a", 0)
             assert isinstance(value, TableCollection)
@@ -170,6 +171,19 @@ def test_removing_many_is_removing_one_after_another(
     assert run(together, name, "a", *members) == sum(run(singly, name, "a", m) for m in members)
     assert state(together, b"a") == state(singly, b"a")
     assert state(together, b"copy") == before
+
+
+@pytest.mark.parametrize(("name", "reply"), [(b"HSET", 1500), (b"HDEL", 100)])
+def test_a_write_to_many_expired_fields_removes_them_in_slices(name: bytes, reply: int) -> None:
+    keyspace, fields = filled_twice("HSET", 1600, False)[0], names(range(1600))
+    run(keyspace, "HPEXPIRE", "a", 5, "FIELDS", 1500, *fields[:1500])
+    words = [*chain(*zip(fields, fields, strict=True))] if name == b"HSET" else fields
+    value = keyspace.read(b"a", 0)
+    command = OPERATIONS[name](keyspace, [name, b"a", *words], 10)
+    assert isinstance(value, ExpiringHash)
+    assert isinstance(command, LongCommand)
+    assert value.expired_count(10) > 500
+    assert command.whole() == reply
 
 
 def test_deleting_many_fields_deletes_their_deadlines() -> None:
