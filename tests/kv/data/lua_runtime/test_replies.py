@@ -43,3 +43,10 @@ def test_a_reply_of_millions_of_short_values_needs_only_free_memory() -> None:
 def test_a_shared_table_counts_each_time_it_is_returned() -> None:
     with pytest.raises(ScriptStopped, match="reply is larger than 128 MB"):
         run("local t = {('x'):rep(1e5)} for i = 1, 60 do t = {t, t} end return t")
+
+
+@pytest.mark.parametrize("second", ["s", "nil"])
+def test_the_strings_behind_a_nested_table_count_before_it_is_read(second: str) -> None:
+    script = "local s, t = ('x'):rep(1e5), {} for i = 1, 32 do t[i] = s end "
+    with pytest.raises(ScriptStopped, match="reply is larger than 128 MB"):
+        run(script + f"t[1], t[2] = t, {second} return t")
