@@ -4,6 +4,7 @@ local cmsgpack, concat_at_once, pack_short_double = ...
 local pack_any, char, concat, frexp = cmsgpack.pack, string.char, table.concat, math.frexp
 local type, select, next = type, select, next
 local NESTING_MAX, KEYS_MAX = 16, 256
+local PARTS_MAX = 2 ^ 18 -- that function needs fewer parts, and so less memory
 
 local BYTES, STRING_HEADS = {}, {}
 for code = 0, 255 do BYTES[code] = char(code) end
@@ -47,12 +48,13 @@ local function pack_key(key)
     return packed_keys[key]
 end
 
--- Append a table after `parts[at]`, and return the last position; nothing if the table is unusual.
+-- Append a table after `parts[at]`, and return the last position; nothing if the table is unusual or large.
 local function append(value, parts, at, level)
     local head, count, is_map = at + 1, 0, false
     at = head
     parts[head] = ''
     for key, item in next, value do
+        if at > PARTS_MAX then return end
         count = count + 1
         if key ~= count or is_map then
             key = (is_map or count == 1) and (packed_keys[key] or pack_key(key))

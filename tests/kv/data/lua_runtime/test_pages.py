@@ -88,6 +88,11 @@ def test_unusual_tables_are_packed_the_same_on_both_paths(value: str) -> None:
     assert run(f"local t = {value} return cmsgpack.pack(t) .. '\\1' == cmsgpack.pack(t, 1)") == 1
 
 
+def test_a_large_table_is_packed_within_the_limit_on_memory() -> None:
+    script = "local t = {} for i = 1, 1.2e6 do t[i] = 'a' end return #cmsgpack.pack(t)"
+    assert run(script) == 2_400_005
+
+
 @pytest.mark.parametrize("heap", ["", "local ballast = ('x'):rep(4e6)"])
 @pytest.mark.parametrize(
     ("value", "result"),
