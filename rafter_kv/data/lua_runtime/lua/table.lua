@@ -3,6 +3,7 @@
 local common, hidden, READ_ONLY = ...
 local concat, foreach, insert, remove, sort = table.concat, table.foreach, table.insert, table.remove, table.sort
 local type, select, tonumber, rawget, rawset, unpack, min = type, select, tonumber, rawget, rawset, unpack, math.min
+local find = string.find
 local MOVES_MAX = 200000
 local JOINED_MAX = 4096
 local SORTED_MAX = 2048 -- the worst order takes quadratic time
@@ -54,7 +55,8 @@ local function is_less(first, second)
     return first < second
 end
 
--- Return whether all elements are numbers, or all are short strings.
+-- Return whether all elements are numbers, or all are short strings. C compares those one
+-- piece at a time if they have zero bytes.
 local function are_quick_to_compare(list)
     local kind = type(rawget(list, 1))
     if kind ~= 'number' and kind ~= 'string' or getmetatable(list) ~= nil then return false end
@@ -62,7 +64,7 @@ local function are_quick_to_compare(list)
         local value = list[at]
         if type(value) ~= kind or kind == 'string' and #value > 64 then return false end
     end
-    return true
+    return kind == 'number' or not find(concat(list), '\0', 1, true)
 end
 
 function table.sort(...)

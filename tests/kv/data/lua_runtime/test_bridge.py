@@ -54,6 +54,15 @@ def test_a_command_takes_as_many_arguments_as_unpack_returns() -> None:
         run(script, b"8000")
 
 
+def test_the_server_runs_while_strings_with_zero_bytes_are_sorted() -> None:
+    calls: Calls = Calls(lambda _: calls.ticks)
+    texts = [bytes(60) + b"%04d" % min(at, 2048 - at) for at in range(2048)]
+    script = "local before = redis.call('x') table.sort(ARGV) return redis.call('x') - before"
+    ticks = run(script, *texts, calls=calls)
+    assert isinstance(ticks, int)
+    assert ticks > 5
+
+
 def test_each_copy_of_an_argument_counts_as_memory() -> None:
     with pytest.raises(ScriptStopped, match="memory"):
         run("local s, t = ('x'):rep(1e6), {} for i = 1, 5000 do t[i] = s end redis.call(unpack(t))")
