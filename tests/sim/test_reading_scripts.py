@@ -1,5 +1,7 @@
 """Scripts that name only reads, on simulated nodes."""
 
+import pytest
+
 from rafterd.counters import Counter
 from tests.sim.scripted import ask, let_pass, scripted
 from tests.sim.simulation import Cluster
@@ -32,3 +34,14 @@ def test_they_do_not_see_an_expired_key() -> None:
         assert ask(cluster, 1, "SET key 1 PX 50", read) == ["OK", "1"]
         let_pass(cluster, 0.05)
         assert ask(cluster, 1, read) == ["None"]
+
+
+def test_their_use_at_a_former_leader_keeps_them_cached(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("rafter_kv.data.state.scripts.SCRIPTS_MAX", 8)
+    with scripted() as cluster:
+        assert ask(cluster, 1, "RAFTER.LEAD 1 1") == ["OK"]
+        read = f"EVALSHA {ask(cluster, 1, f'SCRIPT LOAD {GET}')[0]} 1 key"
+        assert ask(cluster, 1, "RAFTER.LEAD 1 2") == ["OK"]
+        for number in range(10):
+            ask(cluster, 2, f"SCRIPT LOAD return({number})")
+            assert ask(cluster, 1, read) == ["None"]
