@@ -1,12 +1,12 @@
 """Key access and reply helpers for the stream commands."""
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from rafter_core.features import GROUP_LAG_LEVEL, STREAM_OPTIONS_LEVEL
 from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data.commands.arguments import INTEGER_MAX
-from rafter_kv.data.commands.long_replies import is_long, paged_reply
+from rafter_kv.data.commands.long_replies import is_long, paged_reply, reply_in_parts
 from rafter_kv.data.commands.stream_ids import halves_text, id_text
 from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
@@ -24,6 +24,9 @@ from rafter_kv.results import (
     as_pages,
     printable,
 )
+
+_PENDING_BYTES: Final = 256
+"""What a pending entry takes in a reply, without the name of its consumer."""
 
 
 def _as_stream(value: Value | None) -> Stream | None:
@@ -114,6 +117,15 @@ def range_reply(
         return entry_replies(spans, is_backwards)
     count = count or len(stream)
     return paged_reply(stream, "", count, _range_pages(entries, first, last, count, is_backwards))
+
+
+def pending_reply(
+    stream: Stream, group: ConsumerGroup, count: int, parts: Iterator[list[Any]]
+) -> Result:
+    """Return a lazy array of up to `count` pending entries, whose number decides its size."""
+    array = reply_in_parts("", parts, [stream], stream)
+    array.lazy_bytes = count * (_PENDING_BYTES + group.mean_name_bytes)
+    return array
 
 
 def pages(

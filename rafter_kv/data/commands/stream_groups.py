@@ -11,13 +11,13 @@ from rafter_kv.data.commands.absolute_times import shift_options
 from rafter_kv.data.commands.arguments import INTEGER_MAX, integer_at_least, require_integer
 from rafter_kv.data.commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.commands.stream_access import (
     counts_missed,
     entry_reply,
     meet_consumer,
     no_group,
     one_more,
+    pending_reply,
     read_stream,
     take_group,
     take_stream,
@@ -315,8 +315,9 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Increment
             return []
         pending_ids = consumer.pending
     pages = _pending_pages(pending_ids, first, last, count, idle_ms, now_ms)
-    if min(count, len(pending_ids)) > PAGE_VALUES:
-        return reply_in_parts("", pages, [stream])
+    count = min(count, len(pending_ids))
+    if count > PAGE_VALUES:
+        return pending_reply(stream, group, count, pages)
     replies = PagedArray()
     for page in pages:
         replies.add_page(page)

@@ -8,11 +8,11 @@ from rafter_core.slices import Incremental
 from rafter_kv.data.commands.arguments import require_integer
 from rafter_kv.data.commands.declare import READ, VARIES, data_commands
 from rafter_kv.data.commands.long_commands import incremental
-from rafter_kv.data.commands.long_replies import reply_in_parts
 from rafter_kv.data.commands.stream_access import (
     counts_missed,
     entry_replies,
     pages,
+    pending_reply,
     range_reply,
     read_stream,
 )
@@ -167,7 +167,7 @@ def _group_in_full(keyspace: KeySpace, stream: Stream, name: bytes, count: int) 
     consumers: list[Result] = []
     for consumer_name in sorted(group.consumers.members()):
         consumer: Consumer = group.consumers.get(consumer_name)
-        found = _pending_replies(stream, consumer.pending, count, has_name=False)
+        found = _pending_replies(stream, group, consumer.pending, count, has_name=False)
         consumers.append(_list([
             MAP,
             b"name", consumer_name,
@@ -185,16 +185,19 @@ def _group_in_full(keyspace: KeySpace, stream: Stream, name: bytes, count: int) 
         *_progress(keyspace, stream, group),
         b"pel-count", len(group.pending),
         *released,
-        b"pending", _pending_replies(stream, group.pending, count, has_name=True),
+        b"pending", _pending_replies(stream, group, group.pending, count, has_name=True),
         b"consumers", _list(["", *consumers]),
     ])  # fmt: skip
 
 
-def _pending_replies(stream: Stream, ids: IdTable, count: int, has_name: bool) -> Result:
+def _pending_replies(
+    stream: Stream, group: ConsumerGroup, ids: IdTable, count: int, has_name: bool
+) -> Result:
     """Return the first pending entries among `ids`: ID, consumer if wanted, time, deliveries."""
     parts = _pending_in_parts(ids, count, has_name)
-    if min(count or len(ids), len(ids)) > PAGE_VALUES:
-        return reply_in_parts("", parts, [stream])
+    count = min(count or len(ids), len(ids))
+    if count > PAGE_VALUES:
+        return pending_reply(stream, group, count, parts)
     return [*chain.from_iterable(parts)]
 
 

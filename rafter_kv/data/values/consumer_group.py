@@ -97,6 +97,11 @@ class ConsumerGroup:
         return GROUP_BYTES + consumers_bytes + PENDING_BYTES * len(self.pending) + released_bytes
 
     @property
+    def mean_name_bytes(self) -> int:
+        """The mean length of the consumers' names."""
+        return self._name_bytes // max(1, len(self.consumers))
+
+    @property
     def queue_bytes(self) -> int:
         """The memory of the queue, which `size_bytes` leaves out."""
         return 0 if self._queue is None else QUEUED_BYTES * len(self._queue)
