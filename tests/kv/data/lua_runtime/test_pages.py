@@ -60,12 +60,14 @@ def test_packing_gives_the_bytes_that_the_lua_implementation_gives(seed: int) ->
     draw = random.Random(seed)
     leaves = [
         *("x" * length for length in (0, 31, 32, 255, 256)), True, False, None,
-        *(sign * (2**bits + step) for sign in (1, -1) for bits in (7, 8, 16, 32) for step in (-1, 0)),
+        *(sign * (2**bits + by) for sign in (1, -1) for bits in (7, 8, 16, 32) for by in (-1, 0)),
         *(draw.randrange(-1 << 25, 1 << 25) * 2.0 ** draw.randrange(-160, 5) for _ in range(40)),
         0.1, 2.0**-126, 2.0**-127, 2.0**-149, 1e300,
     ]  # fmt: skip
     text = json.dumps([leaves, tree(draw, leaves, True)]).encode()
-    script = "local t = cjson.decode(ARGV[1]) return cmsgpack.pack(t) .. '\\1' == cmsgpack.pack(t, 1)"
+    script = (
+        "local t = cjson.decode(ARGV[1]) return cmsgpack.pack(t) .. '\\1' == cmsgpack.pack(t, 1)"
+    )
     assert run(script, text) == 1
 
 
