@@ -171,11 +171,14 @@ class Table:
         Call `settle` as soon as it `is_overfull`, and at the end, before anything depends on the
         order. This saves the splits on the way, and gives the same table: the number of buckets
         follows from the number of members, and a split keeps their order.
+
+        Columns stay as they are. If few of the members turned out to be new, a dict would be left,
+        and the keyspace compacts only the tables that needed that before the command.
         """
         will_split = self._count + count > BUCKET_MEMBERS_MAX
-        if len(self._buckets) == 1 and will_split and self._is_many(count):
+        if will_split and not self.has_columns and self._is_many(count):
             self._buckets, self._owned = [DictBucket(dict(self.items()))], None
-            self._crowded, self.is_gathering = 0, True
+            self.is_gathering = True
 
     def reserve(self, count_min: int) -> None:
         """Like `gather`, for an empty table that will have at least `count_min` members."""

@@ -146,6 +146,21 @@ def test_adding_many_is_adding_one_after_another(
     assert state(together, b"copy") == before
 
 
+@pytest.mark.parametrize("name", ["HSET", "SADD", "ZADD"])
+def test_an_idle_collection_stays_compact_when_its_members_are_added_again(name: str) -> None:
+    keyspace, members = Databases().first, [b"member %d" % at for at in range(900)]
+    words = [*chain(*words_of(name, members, Random(0)))]
+    sizes: list[int] = []
+    for _ in range(2):
+        run(keyspace, name, "a", *words)
+        while keyspace.rest():
+            pass
+        value = keyspace.read(b"a", 0)
+        assert isinstance(value, TableCollection)
+        sizes.append(value.memory_bytes)
+    assert sizes[0] == sizes[1]
+
+
 def test_a_command_with_more_members_than_one_dict_gathers_adds_them_in_turn() -> None:
     keyspace, members = Databases().first, [b"%d" % at for at in range(GATHERED_MAX + 1500)]
     assert run(keyspace, "SADD", "together", *members) == len(members)
