@@ -125,6 +125,7 @@ class Search:
         found = yield from bounded(matcher.matching(query.root, view.visible))
         numbers = vec[u32]()
         known: dict[bytes, vec[float]] = {}
+        total: int  # not the `i64` of a vector's length, which a LIMIT may exceed
         if query.nearest is not None:
             numbers = yield from self._nearest(matcher, found, known)
             found = (
@@ -187,11 +188,11 @@ class Search:
         assert target is not None
         near, far = yield from matcher.nearest(target, found, count)
         numbers, distances = vec[u32](near.astype(np.uint32)), vec[float](far)
-        if len(numbers) > count:
+        if len(near) > count:  # which may exceed the `i64` of a vector's length
             ranked = yield from ranking(matcher.index.keys, numbers, distances, count, False)
             kept = np.sort([at for _, _, _, at in ranked])
             numbers, distances = vec[u32](near[kept].astype(np.uint32)), vec[float](far[kept])
-        if len(numbers) == count:
+        if len(near) >= count:
             self._horizon = min(self._horizon, _highest(distances))
         known[target.name] = distances
         return numbers

@@ -4,7 +4,7 @@ from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data.search import parts
 from rafter_kv.data.search.evaluation import matching
 from rafter_kv.data.search.indexing import vocabulary
-from tests.kv.data.search.kit import Store, indexed
+from tests.kv.data.search.kit import Store, blob, indexed
 
 COUNT = 3000
 
@@ -39,6 +39,18 @@ def test_a_large_result_is_computed_in_short_steps(store: Store, line: str) -> N
 def test_a_late_page_has_the_right_documents(store: Store) -> None:
     assert store.keys("*", "SORTBY n LIMIT 2998 5") == ["k1", "k0"]
     assert store.ask("FT.SEARCH i * LIMIT 5000 5") == [COUNT]
+
+
+@pytest.mark.parametrize("huge", [2**63 - 1, 10**19 - 1])
+def test_offsets_and_counts_may_exceed_native_integers(huge: int) -> None:
+    store = indexed(
+        "v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2",
+        [b"HSET", b"a", b"v", blob(1)],
+        [b"HSET", b"b", b"v", blob(2)],
+    )
+    for query in "*", f"*=>[KNN {huge} @v $v]":
+        assert store.keys(query, f"LIMIT 1 {huge} PARAMS 2 v", blob(0)) == ["b"]
+        assert store.keys(query, f"LIMIT {huge} {huge} PARAMS 2 v", blob(0)) == []
 
 
 @pytest.mark.parametrize(
