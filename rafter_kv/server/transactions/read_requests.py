@@ -207,28 +207,37 @@ class StreamsRequest(JoinedRequest):
 
 
 class SetsRequest(JoinedRequest):
-    """A SINTER, SUNION or SDIFF. It reads the sizes of its sets, and then the members if few."""
+    """A SINTER, SUNION or SDIFF. It reads the sizes of its sets, and then the members if small.
+
+    Until it has the sizes, each set is two pieces: one for its count, and one for its bytes.
+    """
 
     def __init__(self, transaction: Transaction, table: SlotTable) -> None:
         super().__init__(transaction, table)
-        self.groups = [table.group_by_slot[slot_of(key)] for key in self._command[1:]]
-        self.size_bytes += _SET_BYTES * len(self.groups)
+        self._keys = self._command[1:]
+        self.groups = [table.group_by_slot[slot_of(key)] for key in self._keys] * 2
+        self.size_bytes += _SET_BYTES * len(self._keys)
         self._has_sizes = False
 
     def _need(self) -> Need:
         if not self._has_sizes:
-            self._has_sizes, self.attempts = True, 0
-            return Need.OTHER_READS if _may_travel(self._results) else Need.LOCKS
+            count = len(self._keys)
+            self._has_sizes, self.attempts, self.groups = True, 0, self.groups[:count]
+            is_long = needs_pages(0, sum([each or 0 for each in self._results[count:]]))
+            is_small = not is_long and _may_travel(self._results[:count])
+            return Need.OTHER_READS if is_small else Need.LOCKS
         are_lists = all(isinstance(result, list) for result in self._results)
         if are_lists and _may_travel([len(result) - 1 for result in self._results]):
             return Need.NOTHING
-        return Need.LOCKS  # the members are long, or the sets have grown meanwhile
+        return Need.LOCKS  # the sets have grown meanwhile
 
     def _read_at(self, at: int) -> list[bytes]:
-        return [b"SMEMBERS" if self._has_sizes else b"SCARD", self._command[1 + at]]
+        if at >= len(self._keys):
+            return [b"MEMORY|USAGE", b"USAGE", self._keys[at - len(self._keys)]]
+        return [b"SMEMBERS" if self._has_sizes else b"SCARD", self._keys[at]]
 
     def _keys_at(self, at: int) -> list[bytes]:
-        return [self._command[1 + at]]
+        return [self._keys[at % len(self._keys)]]
 
     def _joined(self) -> Result:
         """Return the members in the order that one group gives them."""

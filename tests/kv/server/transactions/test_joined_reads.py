@@ -94,3 +94,21 @@ def test_large_sets_are_read_under_locks(grows_meanwhile: bool) -> None:
             client.run(fill)
         assert client.run("SINTER a b") == [b"7"]
         assert client.requests(OPEN)
+
+
+@pytest.mark.parametrize(("name", "result"), [("SINTER", [b"x"]), ("SDIFF", [b"y"])])
+def test_a_set_of_few_long_members_does_not_travel(name: str, result: list[bytes]) -> None:
+    with connected() as client:
+        client.run("SADD a x y")
+        client.run([b"SADD", b"b", b"x", *[b"%d" % at * 100_000 for at in range(12)]])
+        front: Any = client.front
+        submit, sent = front.submit, []
+
+        def recorded(group: int, command: list[bytes], *rest: Any) -> None:
+            sent.append([*command])
+            submit(group, command, *rest)
+
+        front.submit = recorded
+        assert client.run(f"{name} a b") == result
+        assert sent
+        assert [b"SMEMBERS", b"b"] not in sent
