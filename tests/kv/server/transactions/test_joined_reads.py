@@ -64,6 +64,29 @@ def test_an_entry_is_not_seen_without_an_earlier_one_of_another_group() -> None:
         assert [key for key, _ in client.run("XREAD STREAMS a b 0 0")] == [b"a", b"b"]
 
 
+@pytest.mark.parametrize(
+    ("line", "read", "write"),
+    [("XREAD STREAMS a b 0 0", b"XREAD", "XADD * f"), ("SUNION a b", b"SMEMBERS", "SADD")],
+)
+def test_keys_that_keep_changing_are_locked_after_one_attempt(
+    line: str, read: bytes, write: str
+) -> None:
+    with connected() as client:
+        front: Any = client.front
+        submit, (name, *words) = front.submit, write.encode().split()
+
+        def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+            for key in command[2:] if command[0] == b"RAFTER.VERSION" else []:
+                change = [name, key, *words, b"%d" % len(front.submitted)]
+                front.execute(group, change, front.lanes.now_ms())
+            submit(group, command, *rest)
+
+        front.submit = interrupted
+        assert client.run(line)
+        assert client.requests(OPEN)
+        assert [command[0] for _, command, _ in front.submitted].count(read) == 2
+
+
 def test_the_first_stream_that_fails_decides_the_error() -> None:
     with connected() as client:
         client.run("SET b text")
