@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.data.machine.steps import VERSION
 from rafter_kv.data.script_requests import OPEN
 from rafter_kv.results import BY_KEY, PAGE_VALUES, WRONG_TYPE, PagedArray, array_of
 from rafter_kv.server.transactions.stream_parts import STREAMS_PER_PART, StreamParts
@@ -14,20 +13,19 @@ from tests.kv.server.transactions.kit import Client, connected
 
 
 def between_reads(client: Client, name: bytes, *lines: str) -> None:
-    """Execute commands after the first read of this name, before the next group is asked."""
+    """Execute commands after the first read of this name, before the next group reads."""
     front: Any = client.front
-    submit, groups = front.submit, []
+    execute = front.execute
 
-    def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
+    def interrupted(group: int, command: list[bytes], now_ms: int) -> Any:
+        result = execute(group, command, now_ms)
         if command[0] == name:
-            groups.append(group)
-        if command[0] == VERSION and groups and group != groups[0]:
-            front.submit = submit
+            front.execute = execute
             for words in [line.encode().split() for line in lines]:
-                front.execute(front.group_of(words[1]), words, front.lanes.now_ms())
-        submit(group, command, *rest)
+                execute(front.group_of(words[1]), words, now_ms)
+        return result
 
-    front.submit = interrupted
+    front.execute = interrupted
 
 
 def test_they_take_no_locks() -> None:
