@@ -56,6 +56,17 @@ def test_decoding_gives_the_tables_that_the_lua_implementations_give(seed: int) 
 
 
 @pytest.mark.parametrize("seed", range(12))
+def test_encoding_gives_the_text_that_the_lua_implementation_gives(seed: int) -> None:
+    draw = random.Random(seed)
+    leaves = ["", 'a "quote"', "é", -7, None, 0.25, True]
+    value = [tree(draw, leaves, True), {f"field {at}": draw.choice(leaves) for at in range(900)}]
+    script = """local t = cjson.decode(ARGV[1])
+        return {cjson.encode(t), cjson.encode(t[1]), cjson.encode({1})}"""
+    text = json.dumps(value).encode()
+    assert run(script, text) == run("local cjson = cjson.new() " + script, text)
+
+
+@pytest.mark.parametrize("seed", range(12))
 def test_packing_gives_the_bytes_that_the_lua_implementation_gives(seed: int) -> None:
     draw = random.Random(seed)
     leaves = [
