@@ -183,7 +183,8 @@ def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             after = stream.last_id if is_last else after
             if text == b"+" and len(stream):
                 after = stream.entries.last_id - 1
-            found.append((key, stream, after))
+            if after < stream.entries.last_id:
+                found.append((key, stream, after))
         seen.append(id_text(after))
     result: list[Result] = []
     for key, stream, after in found:
