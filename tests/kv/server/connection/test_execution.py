@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.resp.request_encoding import pack_command
 from rafter_kv.server.dispatch.splitter import LONG_PART_ARGUMENTS_MAX
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.fake_lanes import FakeLanes
@@ -34,9 +35,9 @@ def test_the_commands_of_one_group_are_one_unit(server: FakeServer) -> None:
 
 def test_large_commands_are_divided_and_executed_with_the_others(server: FakeServer) -> None:
     count = 2 * LONG_PART_ARGUMENTS_MAX
-    members = b" ".join(b"%d" % number for number in range(count))
+    large = pack_command([b"SADD", b"a", *(b"%d" % number for number in range(count))]).rstrip()
     with RawClient(server.port) as client:
-        assert execute(client, b"SADD a x", b"SADD a " + members, b"SCARD a", b"PING") == (
+        assert execute(client, b"SADD a x", large, b"SCARD a", b"PING") == (
             b"*4\r\n:1\r\n:%d\r\n:%d\r\n+PONG\r\n" % (count, count + 1)
         )
         assert client.command(b"SCARD", b"a") == b":%d\r\n" % (count + 1)
