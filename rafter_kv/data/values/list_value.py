@@ -366,10 +366,6 @@ class ListValue(Collection):
         self._bytes -= removed * len(value)
         return removed
 
-    def end_count(self, at_left: bool) -> int:
-        """Count the elements of the first or the last chunk, which `cut` removes most cheaply."""
-        return len(self._chunks[0 if at_left else -1])
-
     def range(self, begin: int, end: int) -> list[Any]:
         """Return the elements from `begin` to that before `end`. 0 <= begin < end <= len."""
         number, offset = self._find(begin)
@@ -390,7 +386,7 @@ class ListValue(Collection):
         while left:
             chunk = self._chunks[number]
             stop = min(len(chunk), offset + min(left, PAGE_VALUES))
-            yield from pages_in(chunk, offset, stop)
+            yield from _pages_in(chunk, offset, stop)
             left -= stop - offset
             number, offset = (number, stop) if stop < len(chunk) else (number + 1, 0)
 
@@ -571,7 +567,7 @@ def _between(chunk: Chunk, start: int, stop: int) -> Sequence[bytes]:
     return chunk.between(start, stop) if isinstance(chunk, PackedChunk) else chunk[start:stop]
 
 
-def pages_in(chunk: Chunk, start: int, stop: int) -> Iterable[list[bytes]]:
+def _pages_in(chunk: Chunk, start: int, stop: int) -> Iterable[list[bytes]]:
     """Return a slice of a chunk as pages of a reply."""
     if isinstance(chunk, PackedChunk):
         return as_pages(chunk.between(start, stop), chunk.size_bytes)
