@@ -47,7 +47,7 @@ class _Conversion(Replies):
         super().__init__(slot.connection, 1)
         self._groups = groups
         self._hold = slot.connection.hold(WaitReason.COMMAND)
-        self._command = command
+        self._command = [*command]  # submitting it puts its database in front
         self._key = command[1]
         self._slot = slot
 
