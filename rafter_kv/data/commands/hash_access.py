@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 
-from rafter_core.slices import Incremental
+from rafter_core.slices import STEPS_PER_TURN, Incremental
+from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data.commands.long_commands import run_inline
 from rafter_kv.data.state.expired_fields import remove_named_fields, removing_named_fields
 from rafter_kv.data.state.keyspace import KeySpace
@@ -62,5 +63,7 @@ def _reading_copy(
 
 def _finishing(result: Result) -> Incremental[Result]:
     if isinstance(result, LongCommand):
+        for _ in range(INLINE_BUDGET // STEPS_PER_TURN):  # what it has spent so far
+            yield STEPS_PER_TURN
         return (yield from result.executed())
     return result
