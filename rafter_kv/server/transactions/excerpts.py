@@ -67,7 +67,7 @@ _READ_TYPES: Final[dict[str, tuple[str, ...]]] = {
 }
 """By the group of a command, the types that its sources may have."""
 _MGET: Final = DATA_COMMANDS[b"MGET"]
-SIZE_RATIO_MIN: Final = 4
+_SIZE_RATIO_MIN: Final = 4
 """A set is asked for single members if it has this many times as many. Copying takes one trip."""
 _KEYS_PER_ROUND: Final = 2048
 _LISTED_MAX = 1 << 15
@@ -335,7 +335,7 @@ class Excerpts:
     def _samples(self, key: bytes, limit: int) -> Iterator[list[bytes]]:
         """Yield ever more members if there is a limit, and at last all."""
         count = max(_FIRST_COUNT, limit)
-        while limit and SIZE_RATIO_MIN * count < self._counts[key]:
+        while limit and _SIZE_RATIO_MIN * count < self._counts[key]:
             yield self._members(key, count)
             count *= _GROWTH
         yield self._members(key)
@@ -345,7 +345,7 @@ class Excerpts:
             self._omit_all_but([])
             return
         sizes = self._sizes(sources)
-        larger = {key for at, key in enumerate(sources) if sizes[at] > SIZE_RATIO_MIN * sizes[0]}
+        larger = {key for at, key in enumerate(sources) if sizes[at] > _SIZE_RATIO_MIN * sizes[0]}
         keys = [key for key in self._large if key in larger]
         if keys:
             members = self._members(sources[0])
@@ -358,7 +358,7 @@ class Excerpts:
         is_counted, is_listed = self._spec.name.endswith(b"CARD"), self._spec.name == b"SINTER"
         limit = (parse_integer(options[-1]) or 0) if is_counted and options else 0
         saves_work = limit or is_listed or self._spec.name == b"SINTERCARD"
-        if not saves_work and max(sizes) <= SIZE_RATIO_MIN * min(sizes):
+        if not saves_work and max(sizes) <= _SIZE_RATIO_MIN * min(sizes):
             return
         order = sorted(range(len(sources)), key=sizes.__getitem__)
         keys = [*dict.fromkeys([sources[at] for at in order])]

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from enum import Enum, auto
-from itertools import chain
 from typing import Any, Final
 
 from rafter_core.sessions.outcome import RequestOutcome, Status
 from rafter_core.slices import Incremental
 from rafter_kv.data.machine.steps import ONLY_KEY, listed_keys
 from rafter_kv.data.state.databases import split_database, with_database
-from rafter_kv.data.values.collection import PACKED_MEMBERS_MAX
-from rafter_kv.results import SET, Result, is_error, needs_pages
+from rafter_kv.results import Result, is_error, needs_pages
 from rafter_kv.server.front_end.in_flight.transaction import Transaction
 from rafter_kv.server.transactions.contention import size_of
 from rafter_kv.server.transactions.division import Division
-from rafter_kv.server.transactions.excerpts import SIZE_RATIO_MIN
 from rafter_kv.server.transactions.outcomes import DONE
 from rafter_kv.server.transactions.planner import Method, Plan
 from rafter_kv.server.transactions.read_pages import PAGE_KEYS, Page, Pages
@@ -25,19 +21,6 @@ from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 
 _SMALL_BYTES: Final = 16 << 10
-_SET_BYTES: Final = 1 << 10
-"""What a set counts for in the size of a request, so that few share a round."""
-_MEMBERS_MAX: Final = 4096
-_SET_OPERATIONS: Final = frozenset((b"SINTER", b"SUNION", b"SDIFF"))
-
-
-class Need(Enum):
-    """What a request needs besides the results in its pages."""
-
-    NOTHING = auto()
-    OTHER_READS = auto()
-    """It begins a new attempt."""
-    LOCKS = auto()
 
 
 class ReadRequest:
@@ -94,9 +77,9 @@ class ReadRequest:
             if page.version:
                 page.keys += self._keys_at(at)
 
-    def take_results(self) -> Need:
-        """Look at the results in its pages, which may not have been current at one moment."""
-        return Need.NOTHING
+    def needs_locks(self) -> bool:
+        """Return whether the results in its pages cannot decide its reply, even if current."""
+        return False
 
     def answer(self) -> None:
         """End the transaction with the results in its pages."""
@@ -141,117 +124,48 @@ class MgetRequest(ReadRequest):
         return [self._keys[at]]
 
 
-class JoinedRequest(ReadRequest):
-    """One command whose result is made here from those of other reads, which are its pieces.
+class StreamsRequest(ReadRequest):
+    """An XREAD with valid options. Its pieces are `StreamPart`s, whose results are joined here.
 
     With locks it would be an interactive transaction.
     """
 
     def __init__(self, transaction: Transaction, table: SlotTable) -> None:
         super().__init__(transaction, table)
-        self._command = transaction.steps[0].command
-        self._results: list[Any] = []
-        self.size_bytes = size_of(self._command)
+        command = transaction.steps[0].command
+        self._divided = divided = StreamParts(command, STREAMS_PER_PART)
+        divided.divide(table, 0, len(divided.keys))
+        self.groups = [part.group for part in divided.parts]
+        self.size_bytes = size_of(command)
 
-    def take_results(self) -> Need:
+    def needs_locks(self) -> bool:
         """Different errors do not tell which of them the command meets first."""
-        self._results = [page.results[self.positions[at]] for at, page in enumerate(self.pages)]
-        errors = {result for result in self._results if is_error(result)}
-        return Need.LOCKS if len(errors) > 1 else Need.NOTHING if errors else self._need()
+        return len({result for result in self._results() if is_error(result)}) > 1
 
     def answer(self) -> None:
         for at, page in enumerate(self.pages):
             self.transaction.steps[0].charge(page.times[1 + self.positions[at]])
-        errors: list[Result] = [result for result in self._results if is_error(result)]
-        self.transaction.finish(DONE, errors[:1] or [self._joined()])
+        results = self._results()
+        errors: list[Result] = [result for result in results if is_error(result)]
+        self.transaction.finish(DONE, errors[:1] or [self._divided.joined(results)])
 
     def is_one_read(self, pieces: set[int]) -> bool:
         return len(pieces) == len(self._keys_at(min(pieces))) == 1
 
+    def _results(self) -> list[Any]:
+        return [page.results[self.positions[at]] for at, page in enumerate(self.pages)]
+
     def _add_pieces(self, pages: Pages) -> None:
         database = self.transaction.steps[0].database
-        for at, group in enumerate(self.groups):
-            page = pages.with_room(group, database)
+        for part in self._divided.parts:
+            page = pages.with_room(part.group, database)
             self.pages.append(page)
             self.positions.append(len(page.commands))
-            page.commands.append(with_database(database, self._read_at(at)))
-            page.keys += self._keys_at(at)
-
-    def _need(self) -> Need:
-        return Need.NOTHING
-
-    def _read_at(self, at: int) -> list[bytes]:
-        raise NotImplementedError
-
-    def _joined(self) -> Result:
-        raise NotImplementedError
-
-
-class StreamsRequest(JoinedRequest):
-    """An XREAD with valid options. Its pieces are `StreamPart`s."""
-
-    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
-        super().__init__(transaction, table)
-        self._divided = divided = StreamParts(self._command, STREAMS_PER_PART)
-        divided.divide(table, 0, len(divided.keys))
-        self.groups = [part.group for part in divided.parts]
-
-    def _read_at(self, at: int) -> list[bytes]:
-        return self._divided.command_of(self._divided.parts[at])
+            page.commands.append(with_database(database, self._divided.command_of(part)))
+            page.keys += part.positions
 
     def _keys_at(self, at: int) -> list[bytes]:
         return [*self._divided.parts[at].positions]
-
-    def _joined(self) -> Result:
-        return self._divided.joined(self._results)
-
-
-class SetsRequest(JoinedRequest):
-    """A SINTER, SUNION or SDIFF. It reads the sizes of its sets, and then the members if small.
-
-    Until it has the sizes, each set is two pieces: one for its count, and one for its bytes.
-    """
-
-    def __init__(self, transaction: Transaction, table: SlotTable) -> None:
-        super().__init__(transaction, table)
-        self._keys = self._command[1:]
-        self.groups = [table.group_by_slot[slot_of(key)] for key in self._keys] * 2
-        self.size_bytes += _SET_BYTES * len(self._keys)
-        self._has_sizes = False
-
-    def _need(self) -> Need:
-        if not self._has_sizes:
-            count = len(self._keys)
-            self._has_sizes, self.attempts, self.groups = True, 0, self.groups[:count]
-            is_long = needs_pages(0, sum([each or 0 for each in self._results[count:]]))
-            is_small = not is_long and _may_travel(self._results[:count])
-            return Need.OTHER_READS if is_small else Need.LOCKS
-        are_lists = all(isinstance(result, list) for result in self._results)
-        if are_lists and _may_travel([len(result) - 1 for result in self._results]):
-            return Need.NOTHING
-        return Need.LOCKS  # the sets have grown meanwhile
-
-    def _read_at(self, at: int) -> list[bytes]:
-        if at >= len(self._keys):
-            return [b"MEMORY|USAGE", b"USAGE", self._keys[at - len(self._keys)]]
-        return [b"SMEMBERS" if self._has_sizes else b"SCARD", self._keys[at]]
-
-    def _keys_at(self, at: int) -> list[bytes]:
-        return [self._keys[at % len(self._keys)]]
-
-    def _joined(self) -> Result:
-        """Return the members in the order that one group gives them."""
-        sets: list[list[bytes]] = [result[1:] for result in self._results]
-        if self._command[0] == b"SUNION":
-            return [SET, *dict.fromkeys(chain.from_iterable(sets))]
-        is_shared = self._command[0] == b"SINTER"
-        if is_shared:
-            sets.sort(key=len)
-        kept = sets[0]
-        for members in sets[1:]:
-            other = set(members)
-            kept = [member for member in kept if (member in other) == is_shared]
-        return [SET, *kept]
 
 
 class SingleKeysRequest(ReadRequest):
@@ -349,23 +263,13 @@ def undivided(transaction: Transaction, table: SlotTable, chosen: Plan) -> ReadR
         name = steps[0].command[0]
         if name == b"MGET" and is_versioned:
             return MgetRequest(transaction, table)
-        if chosen.is_interactive and not transaction.is_interactive:
-            if name == b"XREAD":
-                return StreamsRequest(transaction, table)
-            if name in _SET_OPERATIONS and len(steps[0].command) * _SET_BYTES < _SMALL_BYTES:
-                return SetsRequest(transaction, table)
+        if name == b"XREAD" and chosen.is_interactive and not transaction.is_interactive:
+            return StreamsRequest(transaction, table)
     if not is_versioned or chosen.is_large:
         return None
     if all(step.hash_slot >= 0 and step.command[0] in ONLY_KEY for step in steps):
         return SingleKeysRequest(transaction, table)
     return None
-
-
-def _may_travel(sizes: list[int]) -> bool:
-    """Tell whether sets are few enough to be joined at once, and lookups would save little."""
-    largest = max(sizes)
-    are_alike = largest <= max(PACKED_MEMBERS_MAX, SIZE_RATIO_MIN * min(sizes))
-    return are_alike and sum(sizes) <= _MEMBERS_MAX and not needs_pages(largest, 0)
 
 
 def _pieces(commands: list[list[bytes]]) -> Iterator[list[list[bytes]]]:

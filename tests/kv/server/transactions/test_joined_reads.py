@@ -1,11 +1,9 @@
-"""XREAD and operations on small sets read several groups atomically, and without locks."""
+"""XREAD reads several groups atomically, and without locks."""
 
 from typing import Any
 
-import pytest
-
 from rafter_kv.data.script_requests import OPEN
-from rafter_kv.results import BY_KEY, PAGE_VALUES, WRONG_TYPE, PagedArray, array_of
+from rafter_kv.results import BY_KEY, WRONG_TYPE, PagedArray, array_of
 from rafter_kv.server.transactions.stream_parts import STREAMS_PER_PART, StreamParts
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_ranges
@@ -28,32 +26,13 @@ def between_reads(client: Client, name: bytes, *lines: str) -> None:
     front.execute = interrupted
 
 
-def test_they_take_no_locks() -> None:
+def test_it_takes_no_locks() -> None:
     with connected() as client:
-        client.pipeline("SADD a 1 2", "SADD b 2 3", "XADD c 1-1 f v")
+        client.pipeline("SADD a 1 2", "XADD c 1-1 f v")
         client.lanes.traffic.clear()
-        assert client.run("SINTER a b") == [b"2"]
-        assert client.run("SUNION a b") == [b"1", b"2", b"3"]
-        assert client.run("SDIFF a b") == [b"1"]
-        assert client.run("SINTER a c") == client.run("XREAD STREAMS a c 0 0") == WRONG_TYPE
+        assert client.run("XREAD STREAMS a c 0 0") == WRONG_TYPE
         assert client.run("XREAD STREAMS {a}s c 0 0") == [[b"c", [[b"1-1", [b"f", b"v"]]]]]
         assert not client.lanes.traffic
-
-
-@pytest.mark.parametrize(
-    ("name", "result"), [("SINTER", []), ("SUNION", [b"1", b"x", b"2"]), ("SDIFF", [b"1", b"x"])]
-)
-def test_a_member_that_moves_between_the_reads_is_seen_in_one_set(
-    name: str, result: list[bytes]
-) -> None:
-    with connected() as client:
-        client.pipeline("SADD a 1", "SADD b 2 x")
-        if name == "SINTER":
-            client.pipeline("SADD a x", "SREM b x")
-            between_reads(client, b"SMEMBERS", "SREM a x", "SADD b x")
-        else:
-            between_reads(client, b"SMEMBERS", "SREM b x", "SADD a x")
-        assert client.run(f"{name} a b") == result
 
 
 def test_an_entry_is_not_seen_without_an_earlier_one_of_another_group() -> None:
@@ -62,27 +41,21 @@ def test_an_entry_is_not_seen_without_an_earlier_one_of_another_group() -> None:
         assert [key for key, _ in client.run("XREAD STREAMS a b 0 0")] == [b"a", b"b"]
 
 
-@pytest.mark.parametrize(
-    ("line", "read", "write"),
-    [("XREAD STREAMS a b 0 0", b"XREAD", "XADD * f"), ("SUNION a b", b"SMEMBERS", "SADD")],
-)
-def test_keys_that_keep_changing_are_locked_after_one_attempt(
-    line: str, read: bytes, write: str
-) -> None:
+def test_streams_that_keep_changing_are_locked_after_one_attempt() -> None:
     with connected() as client:
         front: Any = client.front
-        submit, (name, *words) = front.submit, write.encode().split()
+        submit = front.submit
 
         def interrupted(group: int, command: list[bytes], *rest: Any) -> None:
             for key in command[2:] if command[0] == b"RAFTER.VERSION" else []:
-                change = [name, key, *words, b"%d" % len(front.submitted)]
+                change = [b"XADD", key, b"*", b"f", b"v"]
                 front.execute(group, change, front.lanes.now_ms())
             submit(group, command, *rest)
 
         front.submit = interrupted
-        assert client.run(line)
+        assert client.run("XREAD STREAMS a b 0 0")
         assert client.requests(OPEN)
-        assert [command[0] for _, command, _ in front.submitted].count(read) == 2
+        assert [command[0] for _, command, _ in front.submitted].count(b"XREAD") == 2
 
 
 def test_the_first_stream_that_fails_decides_the_error() -> None:
@@ -102,34 +75,3 @@ def test_long_ranges_of_streams_stay_in_pages() -> None:
     assert isinstance(joined, PagedArray)
     expected = [BY_KEY, b"b", [b"long", b"range"], b"a", [b"second"], b"{b}s", [b"third"]]
     assert joined.whole() == expected
-
-
-@pytest.mark.parametrize("grows_meanwhile", [False, True])
-def test_large_sets_are_read_under_locks(grows_meanwhile: bool) -> None:
-    fill = "SADD b " + " ".join(map(str, range(4 * PAGE_VALUES + 1)))
-    with connected() as client:
-        client.run("SADD a 7 x")
-        if grows_meanwhile:
-            between_reads(client, b"SMEMBERS", fill)
-        else:
-            client.run(fill)
-        assert client.run("SINTER a b") == [b"7"]
-        assert client.requests(OPEN)
-
-
-@pytest.mark.parametrize(("name", "result"), [("SINTER", [b"x"]), ("SDIFF", [b"y"])])
-def test_a_set_of_few_long_members_does_not_travel(name: str, result: list[bytes]) -> None:
-    with connected() as client:
-        client.run("SADD a x y")
-        client.run([b"SADD", b"b", b"x", *[b"%d" % at * 100_000 for at in range(12)]])
-        front: Any = client.front
-        submit, sent = front.submit, []
-
-        def recorded(group: int, command: list[bytes], *rest: Any) -> None:
-            sent.append([*command])
-            submit(group, command, *rest)
-
-        front.submit = recorded
-        assert client.run(f"{name} a b") == result
-        assert sent
-        assert [b"SMEMBERS", b"b"] not in sent
