@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
+from rafter_kv.data.search.libraries import LIBRARIES
 from tests.nemesis.clients import Connection, LostError
 from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT
@@ -182,6 +183,7 @@ class Survivors:
     """One client of each kind, on a connection of its own. Each stops at its first fault."""
 
     def __init__(self, cluster: Cluster, node: int, kinds: Iterable[Kind]) -> None:
+        LIBRARIES.load()  # for searches; on a thread, it would take real time
         self._world = cluster.world
         self._loop = cluster._make_loop("of survivors")
         self._address = cluster.entrances[node].host, CLIENT_PORT
