@@ -32,6 +32,9 @@ from rafterd.kv_service.router.lanes import NO_CLIENT
 OUTCOME_MILLISECONDS: Final = 5000
 """The age at which an unfinished outcome is recovered. It blocks nothing, and is checked once a
 second."""
+DRIVER_MILLISECONDS: Final = 500
+"""For so long after a commit, finishing is left to the shard that drives the transaction: only its
+own FINISH brings it the results. A lease may well expire just then, as a failover takes as long."""
 
 
 class InDoubtTransactions:
@@ -105,7 +108,10 @@ class _Recovery:
 
     def _resolved(self, _coordinator: int, results: list[Result]) -> None:
         resolution = decode_resolution(results)
-        if resolution is None:  # no leader, or no space: the next check begins again
+        if resolution is None or (
+            resolution.ending is not Ending.ABORTED
+            and abs(self._lanes.now_ms() - resolution.timestamp_ms) < DRIVER_MILLISECONDS
+        ):  # no leader, or no space: the next check begins again
             self._leave()
         else:
             self._timestamp_ms = resolution.timestamp_ms

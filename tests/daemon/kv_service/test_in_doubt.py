@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
+
+import pytest
 
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_kv.data.machine.steps import FINISH, NO_SPACE, RESOLVE, TIMING, UNKNOWN
@@ -13,6 +16,8 @@ from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.router.lanes import LANES_MAX, RouterLanes
 from rafterd.multiraft.routing.clock import Clock
 from rafterd.multiraft.routing.group_time import GroupTime
+
+NOW_MS = 1_000_000
 
 
 class Service:
@@ -50,7 +55,7 @@ class Shard:
     def __init__(self) -> None:
         self.steps: list[tuple[int, list[list[bytes]], Replies]] = []
         router: Any = self
-        clock: Any = None
+        clock: Any = SimpleNamespace(epoch_ms=NOW_MS, elapsed_ms=lambda: 0)
         self.lanes = RouterLanes(router, clock, lambda _: 0, 1 << 20)
         self.service = Service()
         services: Any = {1: self.service}
@@ -87,6 +92,21 @@ def test_a_prepared_part_follows_the_decision_of_its_coordinator_group() -> None
         assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
         assert shard.answer() == [(1, last)]
         assert shard.lanes.in_flight == 0
+
+
+@pytest.mark.parametrize(("age_ms", "is_left"), [(2, True), (600, False), (-60_000, False)])
+def test_a_fresh_commit_is_left_to_the_shard_that_needs_its_results(
+    age_ms: int, is_left: bool
+) -> None:
+    shard = Shard()
+    shard.service.holds = [(7, 3)]
+    shard.unfinished.poll()
+    _, _, slot = shard.steps.pop()
+    slot.replies = [OK, [1, []], NOW_MS - age_ms]
+    slot.complete()
+    assert shard.answer() == ([] if is_left else [(1, [[FINISH, b"7", b"1"]])])
+    shard.unfinished.tick()
+    assert shard.answer(NO_SPACE) == [(3, [[RESOLVE, b"7", b"1"]])]
 
 
 def test_a_full_coordinator_group_is_asked_again() -> None:
