@@ -75,7 +75,9 @@ MEMBERS = (
 """Commands on a collection of more than one bucket."""
 _KEYS = " ".join(f"batch:{number}" for number in range(200))
 _BITS = " ".join(f"SET u1 {number * 7919} 1" for number in range(100))
+_LOADED = " ".join(f"loaded:{number} 0 $value" for number in range(300))
 BATCHES = (
+    f"RAFTER.LOAD {_LOADED}",
     f"MSET {_KEYS} {_KEYS.upper()}; MGET {_KEYS}; DEL {_KEYS}",
     f"BITFIELD bits {_BITS}; PFADD seen {_KEYS}",
     "SADD some K N; SADD more N; SINTER some more; XREAD COUNT 2 STREAMS stream:N stream:0 0 0",
@@ -120,7 +122,7 @@ PHASES = (
     (WRITES, 24, 24, 8),
     (READS, 24, 24, 8),
     ((MEMBERS,), 1, 1, 2),
-    (BATCHES, 2, 1, 12),
+    (BATCHES, 2, 1, 16),
     (MIXED, 1, 1, 150),
     (MIXED, 16, 2, 25),
     (VIEWS, 8, 1, 20),

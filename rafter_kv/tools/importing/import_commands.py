@@ -23,8 +23,8 @@ BATCH_BYTES_MAX: Final = 1 << 20
 _KEY_BYTES_MAX: Final = 64 << 10
 """Servers refuse a longer key by default, except from a script."""
 _CALL: Final = b"return redis.pcall(unpack(ARGV))"
-_LOAD_WORDS: Final = 85 * WORDS_PER_KEY
-"""A server divides a longer command, and holds up the pipeline meanwhile."""
+_LOAD_WORDS: Final = 2048 * WORDS_PER_KEY
+"""Each command costs the server a log entry and a sync, but holds up its group while it runs."""
 
 
 def key_count(found: Entry | ShortKeys | None) -> int:
