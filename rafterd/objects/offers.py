@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 from xxhash import xxh3_64_intdigest
 
-from rafter_core.features import RELEASED_LEVEL
+from rafter_core.features import FEATURE_LEVEL_MIN
 from rafterd.objects.classes import Version
 from rafterd.objects.fingerprints import Fingerprint
 from rafterd.objects.shapes import CODING_ERRORS, encode
@@ -41,7 +41,7 @@ class Offer(NamedTuple):
     @property
     def is_held(self) -> bool:
         """Whether its node keeps groups from using what the previous release lacks."""
-        return self.details.held_level == RELEASED_LEVEL
+        return self.details.held_level == FEATURE_LEVEL_MIN
 
 
 def layout_hash(layout: Mapping[str, str]) -> int:
@@ -51,7 +51,7 @@ def layout_hash(layout: Mapping[str, str]) -> int:
 
 def pack_offers(versions: Mapping[int, Version], harmless: frozenset[str], is_held: bool) -> bytes:
     """Describe a program."""
-    offers, details, level = {}, {}, RELEASED_LEVEL if is_held else 0
+    offers, details, level = {}, {}, FEATURE_LEVEL_MIN if is_held else 0
     for number, each in versions.items():
         offers[number] = layout_hash(each.basic_layout), sorted(each.commands)
         is_class = not each.is_ready_type

@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Generator
 from typing import Any, Generic, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
-from rafter_core.features import RELEASED_LEVEL
+from rafter_core.features import FEATURE_LEVEL_MIN
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.slot_table import MOVED
@@ -166,7 +166,7 @@ class SimHost(KvHost):
         self._faults = faults
         self._node = surroundings.config.node.id
         if is_old:
-            hello = surroundings.hello._replace(feature_level=RELEASED_LEVEL)
+            hello = surroundings.hello._replace(feature_level=FEATURE_LEVEL_MIN)
             surroundings = surroundings._replace(hello=hello)
         super().__init__(surroundings, *rest, **more)
         self.rounds.checks, self.rounds.counters = checks, self._counters

@@ -19,7 +19,7 @@ from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
 from bench.footprint_links import count_connections
-from rafter_core.features import RELEASED_LEVEL
+from rafter_core.features import FEATURE_LEVEL_MIN
 from rafterd.multiraft.placement import shard_of_group
 from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.releases import RELEASES, packages_of
@@ -229,7 +229,7 @@ def test_subscribers_add_no_connections_between_nodes(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_messages_and_invalidations_arrive_throughout_an_upgrade(tmp_path: Path) -> None:
-    old = packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old")
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
     cluster = Cluster(tmp_path, 3, shards=2, groups=3, shards_of_node={2: 3})
     with ExitStack() as stack:
         stack.callback(cluster.stop)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from bench.instructions import scripts
-from rafter_core.features import RELEASED_LEVEL
+from rafter_core.features import FEATURE_LEVEL_MIN
 from tests.cluster.kit import Cluster, Node
 from tests.cluster.releases import RELEASES, packages_of
 from tests.cluster.status import assert_replicas_agree, cli_passes
@@ -57,7 +57,7 @@ def restart(cluster: Cluster, node: Node, packages: Path | None) -> None:
 def test_a_cluster_is_upgraded_and_taken_back_while_each_version_runs_scripts(
     tmp_path: Path,
 ) -> None:
-    old = packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old")
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
     extra = PATIENT | {"snapshot": "log_bytes = 262144"}
     cluster, application = Cluster(tmp_path / "cluster", 3, groups=1, extra=extra), Application()
     try:

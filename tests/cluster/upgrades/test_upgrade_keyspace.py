@@ -10,7 +10,7 @@ from random import Random
 
 import pytest
 
-from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL_MIN, FEEDS_LEVEL, RELEASED_LEVEL
+from rafter_core.features import ENTRY_RULES_LEVEL, FEATURE_LEVEL_MIN, FEEDS_LEVEL
 from rafter_core.sessions.batch import Batch, pack_payload, with_trailer
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.machine.steps import TOGETHER
@@ -96,7 +96,7 @@ def write_all_types(node: Node, seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(tmp_path: Path) -> None:
-    old_version = packages_of(RELEASES[RELEASED_LEVEL], tmp_path / "old")
+    old_version = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
     extra = {"storage": "check_interval_seconds = 3", "snapshot": "log_bytes = 262144"}
     cluster = Cluster(tmp_path, 3, groups=1, extra=extra)
     first, _, last = cluster
