@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f deploy/Dockerfile -t rafter:0.8.0 .
+# From the root of the repository: docker build -f deploy/Dockerfile -t rafter:0.9.0 .
 ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS runtime

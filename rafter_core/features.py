@@ -10,7 +10,7 @@ from typing import Final
 
 FEATURE_LEVEL: Final = 8
 """The highest level that this version supports."""
-RELEASED_LEVEL: Final = 7
+RELEASED_LEVEL: Final = 8
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
 FEATURE_LEVEL_MIN: Final = 7
 """The lowest level at which a node serves. It first raises that of older data."""

@@ -1,5 +1,5 @@
 apiVersion: v2
 name: rafter
 description: A replicated key-value server that speaks the Redis protocol
-version: 0.8.0
-appVersion: 0.8.0
+version: 0.9.0
+appVersion: 0.9.0

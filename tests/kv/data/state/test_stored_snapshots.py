@@ -41,3 +41,9 @@ def test_stored_bloom_filters_and_loaded_scripts_load_whole() -> None:
         b"BF.EXISTS large b",
     )
     assert machine.lookup(([each.split() for each in reads], 0)) == [True, True, True, False]
+
+
+def test_the_stored_offset_from_the_wall_clock_loads():
+    machine, path = KeyValueMachine(), Path(__file__).with_name("snapshot-level-8-offset.xz")
+    machine.recover_from_snapshot([lzma.decompress(path.read_bytes())])
+    assert machine.clock_offset == (90_000, -3000)
