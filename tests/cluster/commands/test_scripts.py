@@ -95,7 +95,7 @@ def test_a_script_that_has_written_is_killed_from_another_node_and_changes_nothi
 
 @pytest.mark.long
 @in_any_groups
-def test_behind_an_endless_script_overdue_reads_and_writes_are_refused(
+def test_commands_wait_for_an_endless_script_to_be_stopped_and_then_run_once(
     nodes: Cluster, clients: list[Any], keys: Keys
 ) -> None:
     """The default limit is longer than the default request timeout."""
@@ -114,8 +114,8 @@ def test_behind_an_endless_script_overdue_reads_and_writes_are_refused(
     assert STOPPED in str(script.exception())
     assert "client.script_cpu_seconds" in str(script.exception())
     for name, each in waiting.items():
-        assert "nothing was executed" in str(each.exception()), name
-    assert clients[2].mget(keys) == [None, None]
+        assert each.exception() is None, name
+    assert clients[2].mget(keys) == [b"4", b"4"]
     assert terms(nodes) == terms_before
 
 
