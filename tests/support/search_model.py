@@ -144,7 +144,10 @@ def _text_clause(rng: Random) -> Clause:
     scope = "" if len(names) > 1 and rng.random() < 0.7 else f"@{'|'.join(names)}:"
     word, other = rng.choices(WORDS, k=2)
     if rng.random() < 0.08:
-        return Clause(scope + rng.choice(['"The"', "$stop", f'"the {word}"']), lambda _: False)
+        text = rng.choice(['"The"', "$stop", f'"the {word}"'])
+        # A stop word alone is a word that no document has, so tags beside it count by their rarity.
+        terms = [] if " " in text else [Scored(lambda _: 0)]
+        return Clause(scope + text, lambda _: False, terms)
     if rng.random() < 0.2:
         return Clause(
             f'{scope}"{word} {other}"',
