@@ -60,6 +60,8 @@ _ITEMS_MAX: Final = PART_ITEMS // 4
 _SEGMENT_BYTES: Final = PART_BYTES // 4
 _ITEM_BYTES: Final = PART_BYTES // (2 * PART_ITEMS)
 """The weight of an item, chosen so that a chunk takes as long as for other collections."""
+_NO_GROUPS: Final = Table()
+"""All streams that never had a group share it, since even an empty table takes 280 bytes."""
 _HEAD, _, _GROUP, _CONSUMERS, _PENDING, _SEALED, _CHUNK, _PRODUCERS, _RECORDS = range(9)
 ENTRIES: Final = 1
 """The kind of the segments of an image that have entries: see `image_parts`."""
@@ -92,7 +94,7 @@ class Stream(Collection):
     def __init__(self) -> None:
         super().__init__()
         self.entries = EntryTable()
-        self.groups = Table()
+        self.groups = _NO_GROUPS
         self.last = ZERO_ID
         """The last assigned ID, even if its entry was deleted."""
         self.max_deleted_id = 0
@@ -193,9 +195,14 @@ class Stream(Collection):
     def add_group(self, name: bytes, last_id: int, read_count: int) -> None:
         """Add a new group."""
         group = ConsumerGroup(self._generation, last_id, read_count)
-        self.groups.put(name, group)
+        self._own_groups().put(name, group)
         self._groups_bytes += len(name)
         self.settle(group)
+
+    def _own_groups(self) -> Table:
+        if self.groups is _NO_GROUPS:
+            self.groups = Table()
+        return self.groups
 
     def settle(self, group: ConsumerGroup) -> None:
         """Account for a change to a consumer group."""
@@ -285,7 +292,8 @@ class Stream(Collection):
         other = Stream()
         other._generation = self._generation + 1
         other.entries = self.entries.fork(other._generation)
-        other.groups = self.groups.fork()
+        if self.groups is not _NO_GROUPS:
+            other.groups = self.groups.fork()
         other.last = self.last
         other.max_deleted_id = self.max_deleted_id
         other.added_count = self.added_count
@@ -369,7 +377,8 @@ class Stream(Collection):
         if kind == _HEAD:
             *ids, self.added_count, bucket_count = items
             self.last_id, self.max_deleted_id = _joined(*ids[:2]), _joined(*ids[2:])
-            self.groups.begin_with(bucket_count)
+            if bucket_count != 1:
+                self._own_groups().begin_with(bucket_count)
         elif kind == ENTRIES:
             for removed, *entries in items:
                 self._restore_entries(removed, entries)
@@ -430,7 +439,7 @@ class Stream(Collection):
             raise TypeError("a group has a name and numbers")
         group = ConsumerGroup(self._generation, _joined(ms, sequence), read_count)
         group.consumers.begin_with(bucket_count)
-        self.groups.restore(name, group)
+        self._own_groups().restore(name, group)
         self._groups_bytes += len(name)
         self.settle(group)
         self._restored, self._restored_names = group, []
@@ -456,7 +465,9 @@ class Stream(Collection):
     def relocating(self) -> Relocation:
         """See `Collection`. Only a new fork moves completely."""
         replaced = Replaced()
-        self.last, self.groups = split_id(self.last_id), self.groups.relocated()
+        self.last = split_id(self.last_id)
+        if self.groups is not _NO_GROUPS:
+            self.groups = self.groups.relocated()
         yield from self.entries.relocating()
         for name in self.groups.scanning():
             group = self.own_group(name)
