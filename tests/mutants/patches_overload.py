@@ -307,9 +307,9 @@ CROSS_GROUP = (
     ),
     rule(
         "long-transaction-shares-commit",
-        "others time out in the commit of a long MULTI",
+        "earlier scripts wait in the commit of a long MULTI",
         (OVERLOAD + "script_costs:ScriptCosts.is_long", ">= _LONG_SHARE", "< 0"),
-        SLOW + "a_long_transaction_runs_once_and_gets_no_script_before_it_refused",
+        SLOW + "a_long_transaction_runs_once_and_delays_no_script_before_it",
     ),
 )
 

@@ -233,14 +233,15 @@ def test_a_command_for_a_healthy_group_is_dropped_if_it_has_waited_behind_the_fa
         assert lengths(cluster, node) == [1, 0]
 
 
-def test_a_close_that_a_paused_socket_reports_late_drops_nothing():
+@pytest.mark.parametrize(("count", "size"), [(1, 20_000), (100, 200)])
+def test_a_close_that_a_paused_socket_reports_late_drops_nothing(count, size):
     with scripted() as cluster:
         with failover(cluster) as node:
             assert ask(cluster, node, "CLIENT PAUSE 500 WRITE") == ["OK"]
             sender = Application(cluster, "sender", node=node)
-            sender.send([push(FAR, bytes(20_000))], reads=False)
+            sender.send([push(FAR, bytes(size))] * count, reads=False)
         sender.finish()
-        assert lengths(cluster, node) == [1, 0]
+        assert lengths(cluster, node) == [count, 0]
 
 
 @pytest.mark.interpreted

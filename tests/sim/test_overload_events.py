@@ -91,13 +91,19 @@ def test_a_multiplexed_client_waits_beyond_the_timeout_for_one_long_transaction(
 
 
 @pytest.mark.parametrize(
-    "values", [[b"x" * 5000] * 2, [b"* item\r\n" * 2000]], ids=["two values", "lines of text"]
+    "commands",
+    [
+        [(b"SET", b"a", b"x" * 5000)] * 2,
+        [(b"SET", b"a", b"* item\r\n" * 2000)],
+        [(b"RPUSH", b"a", *[b"* item\r\n" * 20] * 200)],
+    ],
+    ids=["two values", "lines of text", "many values"],
 )
-def test_large_values_make_no_long_pipeline(values):
+def test_large_values_make_no_long_pipeline(commands):
     with scripted(nodes=1) as cluster:
         loaders, other = begin_load(cluster, 8), Application(cluster, "other")
-        other.send([(b"SET", b"a", value) for value in values])
-        assert other.finish() == {"ok": len(values)}
+        other.send(commands)
+        assert other.finish() == {"ok": len(commands)}
         assert other.longest_seconds < 0.6  # it has passed the loaders
         loaders.finish()
 

@@ -61,9 +61,9 @@ def test_a_multiplexing_client_waits_like_a_long_pipeline(monkeypatch):
 def test_a_crowd_of_multiplexing_clients_is_not_refused(monkeypatch):
     charge_for_commands(monkeypatch, ZUNIONSTORE=0.02)
     with scripted(nodes=1) as cluster:
-        lines = ["ZUNIONSTORE all 1 part"] * 20
-        clients = [send(cluster, 1, *lines, gap_seconds=0.1) for _ in range(40)]
-        assert [each() for each in clients] == [["0"] * 20] * 40
+        lines = ["ZUNIONSTORE all 1 part"] * 14
+        clients = [send(cluster, 1, *lines, gap_seconds=0.02) for _ in range(60)]
+        assert [each() for each in clients] == [["0"] * 14] * 60
 
 
 def test_a_connection_passes_loaders_after_its_own_long_pipeline():
@@ -143,7 +143,7 @@ def test_the_transactions_of_a_long_pipeline_shrink_although_they_prolong_all_ro
         assert loader.finish() == {"ok": 320}
 
 
-def test_a_long_transaction_runs_once_and_gets_no_script_before_it_refused():
+def test_a_long_transaction_runs_once_and_delays_no_script_before_it():
     slow = (b"EVAL", SCRIPT + b" ", *script(0.5)[2:])
     with scripted(nodes=1, groups=2) as cluster:
         owner, other = Application(cluster, "owner"), Application(cluster, "other")
@@ -153,6 +153,7 @@ def test_a_long_transaction_runs_once_and_gets_no_script_before_it_refused():
             let_pass(cluster, 0.02)
         owner.send([(b"MULTI",), *[slow] * 12, script(0, *ACROSS), (b"EXEC",)])
         assert other.finish() == {"ok": 2}
+        assert other.longest_seconds < 1
         assert owner.finish() == {"ok": 15}
         assert owner.longest_seconds < 7
 
@@ -170,11 +171,11 @@ def test_a_bulk_load_outlasts_the_migration_of_its_own_slot(monkeypatch):
 
 def test_batches_of_a_bulk_load_get_short_for_a_client_with_a_short_timeout():
     with scripted(nodes=1) as cluster:
-        loaders, pool = Application(cluster, "loader"), Application(cluster, "pool", 0.6)
+        loaders, pool = Application(cluster, "loader"), Application(cluster, "pool", 0.8)
         for _ in range(8):
             loaders.send([script(0.02)] * 100)
         pool.offer([INCR], 20, 6)
-        assert pool.offer([INCR], 20, 6)["ok"] > 0.4 * 20 * 6
+        assert pool.offer([INCR], 20, 6)["ok"] > 0.55 * 20 * 6
         pool.finish()
         assert loaders.finish() == {"ok": 800}
 
