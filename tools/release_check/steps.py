@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench.costs.samples import SAMPLES
+from rafter_core.release import VERSION
 from tests.mutants.registry import MODULES
 from tests.support.tools import find_tool
 from tools.release_check.inputs import Inputs
@@ -20,6 +21,12 @@ SIM_OPTIONS = (
     "gateways",
 )  # fmt: skip
 """What the simulator does only on request, or seldom."""
+GROWTH_MAX = 0.01
+ACCEPTED_GROWTH = {"0.9.0": {"job": 0.12, "limiter": 0.05}}
+"""By version, the rows of `bench instructions` that a decision has let grow more, and by how much.
+
+In 0.9.0, calls from Lua to Python pass through lupa instead of our own C.
+"""
 
 
 def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
@@ -48,13 +55,7 @@ def release_steps(pythons: Sequence[str]) -> Iterator[Step]:
         modules=("bench", "tests.cluster.releases"),
         build=BUILD,
     )
-    yield Step(
-        "instructions",
-        _make("bench-instructions", "--growth-max 0.01"),
-        modules=("bench", "tests.cluster.releases"),
-        build=BUILD,
-        obstacle=_missing("valgrind"),
-    )
+    yield from _instruction_counts()
     yield Step(
         "soak", "make soak", modules=("tests.soak",), build=BUILD, obstacle=_missing("strace")
     )
@@ -81,6 +82,21 @@ def _tests(name: str, target: str, options: str, folders: tuple[str, ...], build
 def _simulations(name: str, seeds: int, options: str) -> Step:
     command = _make(f"sim SEEDS={seeds} FROM={{seed}}", options)
     return Step(name, command, modules=("tests.sim",), build=BUILD)
+
+
+def _instruction_counts() -> Iterator[Step]:
+    accepted = ACCEPTED_GROWTH.get(VERSION, {})
+    others = "^" + "".join(f"(?!.*{row})" for row in accepted)
+    parts = [("instructions", others, GROWTH_MAX)]
+    parts += [(f"instructions-{row}", row, share) for row, share in accepted.items()]
+    for name, rows, share in parts:
+        yield Step(
+            name,
+            _make("bench-instructions", f'--rows "{rows}" --growth-max {share}'),
+            modules=("bench", "tests.cluster.releases"),
+            build=BUILD,
+            obstacle=_missing("valgrind"),
+        )
 
 
 def _distributions(pythons: Sequence[str]) -> Iterator[Step]:
