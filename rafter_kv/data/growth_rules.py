@@ -73,6 +73,10 @@ class Bound:
         """Return the largest size of a key after the earlier commands."""
         raise NotImplementedError
 
+    def work_through(self, key: bytes) -> int:
+        """Do as `source_bytes`, for a write whose time grows with the size of that value."""
+        raise NotImplementedError
+
     def store(self, key: bytes, size_bytes: int) -> None:
         """Record that a key may get a new value of this size."""
         raise NotImplementedError
@@ -210,7 +214,7 @@ class Stores(Expands):
     def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
         if len(keys) < 2:
             return
-        size_bytes = self._part_bytes([bound.source_bytes(x) for x in dict.fromkeys(keys[1:])])
+        size_bytes = self._part_bytes([bound.work_through(x) for x in dict.fromkeys(keys[1:])])
         if self._is_unbounded(command):
             size_bytes = UNLIMITED
         elif self._part is not Part.LARGEST:
@@ -235,7 +239,7 @@ class Multiplies(GrowthRule):
     def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
         size_bytes, each_bytes = UNLIMITED, _PRINTING_GROWTH * sum(map(len, command))
         if len(keys) == 1:
-            size_bytes = min(bound.source_bytes(keys[0]) * each_bytes, UNLIMITED)
+            size_bytes = min(bound.work_through(keys[0]) * each_bytes, UNLIMITED)
         for key in keys:
             bound.extend(key, size_bytes)
         bound.total_bytes += size_bytes

@@ -14,7 +14,7 @@ from rafter_kv.server.script_effects.overlay import Overlay
 from rafterd.kv_service.leader.lock_admission import KEYS_MAX, LockedKeys
 from rafterd.multiraft.routing.requests import Request
 
-_HEAVY_BYTES: Final = 4 << 20
+_HEAVY_BYTES: Final = 1 << 20
 _UNMEASURED_SHARE: Final = 8
 """Batches run unmeasured while their bounds stay below the free memory divided by this.
 
@@ -86,7 +86,7 @@ class MemoryClaims:
     ) -> Incremental[bool]:
         """Return whether an admitted request may add or return more than is free.
 
-        It is added to `heavy` if it works through megabytes of stored values.
+        It is added to `heavy` if it works through over a megabyte of stored values.
         """
         bound, writes = GrowthBound(self._machine.databases), request.batch.writes()
         yield from bound.add_all(writes)
@@ -94,7 +94,7 @@ class MemoryClaims:
         is_small = own_bytes <= SMALL_BYTES and bound.reply_bytes <= SMALL_REPLY_BYTES
         if is_small and not bound.has_sources:
             return False
-        if bound.has_sources and own_bytes > _HEAVY_BYTES:
+        if bound.worked_bytes > _HEAVY_BYTES:
             heavy.append(request)
         # While it waits, its reservation ends and its sources may grow.
         may_wait = (own_bytes > SMALL_BYTES or bound.has_sources) and not locks.is_idle
