@@ -273,20 +273,11 @@ def test_a_peer_of_another_cluster_is_refused_and_logged(tmp_path: Path) -> None
         ours[3].start()
         for node in (ours[1], ours[2]):
             node.wait_ready()
-        wait_for(
-            lambda: "cluster" in ours[1].log() and "refused" in ours[1].log(),
-            "the refusal is logged",
-        )
+        wait_for(lambda: 'reason="other cluster' in ours[1].log(), "the refusal is logged")
         client = connect(ours[1].client_port)
         assert client.set("a", "1") is True
         client.close()
-        metrics = ours[1].http("/metrics")[1] + ours[2].http("/metrics")[1]
-        counts = [
-            float(line.rsplit(" ", 1)[1])
-            for line in metrics.splitlines()
-            if line.startswith("rafter_peer_handshakes_refused_total")
-        ]
-        assert sum(counts) > 0
+        wait_for(lambda: ours[1].metric("rafter_peer_handshakes_refused_total"), "it is counted")
     finally:
         ours.stop()
 
