@@ -40,9 +40,9 @@ def load_search_libraries(cluster: Cluster, site: Site) -> None:
         "all nodes have the index",
         SECONDS,
     )
-    # All load the same libraries, but a new leader may grow by some MiB for other reasons.
-    grown_bytes = min(resident_bytes(node) - before[node.node] for node in cluster)
-    assert grown_bytes < SEARCH_LIBRARY_BYTES_MAX * len(cluster[1].shard_pids())
+    for node in cluster:
+        grown_bytes = resident_bytes(node) - before[node.node]
+        assert grown_bytes < SEARCH_LIBRARY_BYTES_MAX * len(node.shard_pids())
 
 
 def fill(site: Site, policy: str) -> None:
