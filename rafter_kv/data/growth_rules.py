@@ -26,6 +26,8 @@ _LOOSE_BYTES_MAX: Final = 2048 * MEMBER_BYTES_MAX
 _LOOSE_GROWTH: Final = 64
 _CONVERSION_GROWTH: Final = 4
 """From the most compact type to the least: a set that is stored as a sorted set."""
+_BULK_SPEEDUP: Final = 32
+"""Copying or combining whole strings is so much faster, per byte, than going through members."""
 _PRINTING_GROWTH: Final = 3
 """A match takes 2 bytes or more, and printing makes JSON up to 5 times as long, as for 1e15."""
 
@@ -58,11 +60,20 @@ class Bound:
     def __init__(self) -> None:
         self.total_bytes = 0
         """What the commands may add beyond their estimate. Rules increase it."""
+        self.worked_bytes = 0
+        """How much of the stored values the writes go through, member by member. Rules increase it.
+
+        It is no bound. It tells the leader which writes may take long.
+        """
         self.notes: dict[bytes, object] = {}
         """By key: what a rule remembers of the earlier commands."""
 
     def stored_values(self, key: bytes) -> list[Value]:
         """Return the values of a key in all databases, before the earlier commands."""
+        raise NotImplementedError
+
+    def stored_bytes(self, key: bytes) -> int:
+        """Return the size of the largest of the `stored_values`."""
         raise NotImplementedError
 
     def may_be_replaced(self, key: bytes) -> bool:
@@ -71,10 +82,6 @@ class Bound:
 
     def source_bytes(self, key: bytes) -> int:
         """Return the largest size of a key after the earlier commands."""
-        raise NotImplementedError
-
-    def work_through(self, key: bytes) -> int:
-        """Do as `source_bytes`, for a write whose time grows with the size of that value."""
         raise NotImplementedError
 
     def store(self, key: bytes, size_bytes: int) -> None:
@@ -156,9 +163,11 @@ class Part(Enum):
     UNION = auto()
     INTERSECTION = auto()
     LARGEST = auto()
-    """As much as the largest source."""
+    """As much as the largest source. The sources are copied or combined in bulk."""
     SELECTION = auto()
-    """Part of the first source."""
+    """Part of the first source, all of which is read."""
+    RANGE = auto()
+    """Part of the first source, which is found without reading the rest."""
 
 
 def _never(_command: Arguments) -> bool:
@@ -198,11 +207,18 @@ class Stores(Expands):
             return max(sizes)
         return min(sizes) if self._part is Part.INTERSECTION else sizes[0]
 
+    def _worked_bytes(self, command: Arguments, sizes: list[int]) -> int:
+        if self._part is Part.LARGEST:
+            return sum(sizes) // _BULK_SPEEDUP
+        size_bytes = self._part_bytes(sizes)  # the other sources are only searched
+        count = self._count(command) if self._part is Part.RANGE else 0
+        return min(size_bytes, count * MEMBER_BYTES_MAX) if count > 0 else size_bytes
+
     def estimate(self, estimate: Estimate, command: Arguments, keys: list[bytes], /) -> None:
         if len(keys) < 2:
             return
         size_bytes = self._part_bytes([estimate.likely_bytes(x) for x in dict.fromkeys(keys[1:])])
-        if self._part in (Part.INTERSECTION, Part.SELECTION):
+        if self._part in (Part.INTERSECTION, Part.SELECTION, Part.RANGE):
             # These often store a small part of a large value, so they do not count all of it.
             size_bytes, count = min(size_bytes, LEVEL_3_VALUE_BYTES_MAX), self._count(command)
             if count > 0:
@@ -214,7 +230,9 @@ class Stores(Expands):
     def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
         if len(keys) < 2:
             return
-        size_bytes = self._part_bytes([bound.work_through(x) for x in dict.fromkeys(keys[1:])])
+        sources = [*dict.fromkeys(keys[1:])]
+        bound.worked_bytes += self._worked_bytes(command, [bound.stored_bytes(x) for x in sources])
+        size_bytes = self._part_bytes([bound.source_bytes(x) for x in sources])
         if self._is_unbounded(command):
             size_bytes = UNLIMITED
         elif self._part is not Part.LARGEST:
@@ -239,7 +257,8 @@ class Multiplies(GrowthRule):
     def bound(self, bound: Bound, command: Arguments, keys: list[bytes], /) -> None:
         size_bytes, each_bytes = UNLIMITED, _PRINTING_GROWTH * sum(map(len, command))
         if len(keys) == 1:
-            size_bytes = min(bound.work_through(keys[0]) * each_bytes, UNLIMITED)
+            bound.worked_bytes += bound.stored_bytes(keys[0])
+            size_bytes = min(bound.source_bytes(keys[0]) * each_bytes, UNLIMITED)
         for key in keys:
             bound.extend(key, size_bytes)
         bound.total_bytes += size_bytes

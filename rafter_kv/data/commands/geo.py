@@ -480,7 +480,7 @@ def _stored_count(arguments: Arguments) -> int:
     return option_count(arguments, b"COUNT", 1) or 0
 
 
-_STORES_FOUND: Final = Stores(Part.SELECTION, count=_stored_count)
+_STORES_FOUND: Final = Stores(Part.RANGE, count=_stored_count)
 
 
 @command(b"GEORADIUS", -6, (*GROW, MOVABLE), "3.2.0",

@@ -247,7 +247,7 @@ def _stored_count(arguments: Arguments) -> int:
 
 @command(b"ZRANGESTORE", -5, GROW, "6.2.0", "Stores the members in a range at another key.",
          _LOG_AND_RANGE, positions=TWO, access=Access.WRITE_FIRST,
-         growth=Stores(Part.SELECTION, count=_stored_count))  # fmt: skip
+         growth=Stores(Part.RANGE, count=_stored_count))  # fmt: skip
 def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     options = _Options(arguments[0], arguments[5:])

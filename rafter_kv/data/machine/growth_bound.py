@@ -87,8 +87,6 @@ class GrowthBound(Bound):
         self._databases = databases
         self.has_sources = False
         """Whether a bound depends on the sizes of keys, by more than those of a few."""
-        self.worked_bytes = 0
-        """The present size of the values that the writes work through. It is not a bound."""
         self.reply_bytes = self._reads = 0
         self._follows_script = False
         # By key name, in any database: what commands may have added.
@@ -179,10 +177,6 @@ class GrowthBound(Bound):
         self.has_sources = True
         return UNLIMITED if self._follows_script else self._size(key)
 
-    def work_through(self, key: bytes) -> int:
-        self.worked_bytes += self._stored_bytes(key)
-        return self.source_bytes(key)
-
     def _entry_bytes_max(self, key: bytes) -> int:
         size_bytes = 0
         for keyspace in self._databases.used():
@@ -192,9 +186,9 @@ class GrowthBound(Bound):
         return ENTRY_BYTES + size_bytes + self._added.get(key, 0)
 
     def _size(self, key: bytes) -> int:
-        return min(self._stored_bytes(key) + self._added.get(key, 0), UNLIMITED)
+        return min(self.stored_bytes(key) + self._added.get(key, 0), UNLIMITED)
 
-    def _stored_bytes(self, key: bytes) -> int:
+    def stored_bytes(self, key: bytes) -> int:
         size_bytes = 0
         for keyspace in self._databases.used():
             value = keyspace.table.get_object(key)
