@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 _RELEASED_AT_ONCE: Final = 64
 """Connections resumed per loop iteration; each may have many commands."""
+_TIMER_ERROR_SECONDS: Final = 0.002
+"""A timer can fire so much early, since uvloop rounds both its clock and the delay to 1 ms."""
 
 
 class ClientPause:
@@ -59,7 +61,7 @@ class ClientPause:
         self._until_seconds = until_seconds
         self.holds_all = holds_all
         self.is_for_growth = is_for_growth
-        seconds = until_seconds - monotonic()
+        seconds = until_seconds - monotonic() + _TIMER_ERROR_SECONDS
         self._timer = _loop().call_later(max(0.0, seconds), self.end)
         for connection in self._connections.values():
             connection.is_checked = True

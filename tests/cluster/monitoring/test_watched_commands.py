@@ -89,7 +89,7 @@ def test_a_pause_holds_the_clients_of_all_shards(clients: Clients) -> None:
         begin = time.monotonic()
         assert common.command(b"CLIENT", b"PAUSE", b"250", b"WRITE") == b"+OK\r\n"
         assert client.command(b"SET", b"paused", b"again") == b"+OK\r\n"
-        assert time.monotonic() - begin >= 0.248  # the loop rounds its clock and the delay to 1 ms
+        assert time.monotonic() - begin >= 0.25
 
 
 def test_changed_settings_outlive_a_shard(node: Cluster, clients: Clients) -> None:
