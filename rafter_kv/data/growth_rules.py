@@ -207,12 +207,12 @@ class Stores(Expands):
             return max(sizes)
         return min(sizes) if self._part is Part.INTERSECTION else sizes[0]
 
-    def _worked_bytes(self, command: Arguments, sizes: list[int]) -> int:
+    def _worked_bytes(self, sizes: list[int]) -> int:
+        if self._part is Part.RANGE:
+            return 0  # it may be narrow, however large its source is
         if self._part is Part.LARGEST:
             return sum(sizes) // _BULK_SPEEDUP
-        size_bytes = self._part_bytes(sizes)  # the other sources are only searched
-        count = self._count(command) if self._part is Part.RANGE else 0
-        return min(size_bytes, count * MEMBER_BYTES_MAX) if count > 0 else size_bytes
+        return self._part_bytes(sizes)  # the other sources are only searched
 
     def estimate(self, estimate: Estimate, command: Arguments, keys: list[bytes], /) -> None:
         if len(keys) < 2:
@@ -231,7 +231,7 @@ class Stores(Expands):
         if len(keys) < 2:
             return
         sources = [*dict.fromkeys(keys[1:])]
-        bound.worked_bytes += self._worked_bytes(command, [bound.stored_bytes(x) for x in sources])
+        bound.worked_bytes += self._worked_bytes([bound.stored_bytes(x) for x in sources])
         size_bytes = self._part_bytes([bound.source_bytes(x) for x in sources])
         if self._is_unbounded(command):
             size_bytes = UNLIMITED
