@@ -29,12 +29,16 @@ SEARCH_LIBRARY_BYTES_MAX = 24 * MIB
 
 
 def load_search_libraries(cluster: Cluster, site: Site) -> None:
-    """Check this fixed cost of a shard apart from what data and clients take."""
-    before = {node.node: resident_bytes(node) for node in cluster}
+    """Check this fixed cost of a shard apart from what data and clients take.
+
+    A shard's first TLS handshake and first writes bring some MiB of program files into memory, so
+    they come before the measurement.
+    """
     with site.client() as client:
-        create(client, "sample", "label TAG")
         for number in range(32):  # some in each group
             client.hset(f"sample:{number}", "label", "x")
+        before = {node.node: resident_bytes(node) for node in cluster}
+        create(client, "sample", "label TAG")
     wait_for(
         lambda: all(node.metric("rafter_search_documents") == 32 for node in cluster),
         "all nodes have the index",
