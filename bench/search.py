@@ -82,10 +82,9 @@ def tag_query(owner: int) -> list[bytes]:
 class Rafter(Groups):
     """One keyspace with the documents."""
 
-    may_approximate = True
-
     def __init__(self, count: int) -> None:
         super().__init__(1, False)
+        self.may_approximate = True
         self.keyspace = Databases().first
         OPERATIONS[CREATE[0]](self.keyspace, CREATE, 1)
         for command in documents(count):

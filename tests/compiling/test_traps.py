@@ -137,25 +137,32 @@ def impossible_bases(source: str, closed: dict[str, set[str]]) -> list[str]:
     ]
 
 
-def test_no_interpreted_class_has_a_base_that_is_compiled_and_closed() -> None:
-    compiled = {
-        f"{package}.{module}".replace("/", "."): module_path(package, module)
+def compiled_files() -> dict[str, Path]:
+    """Return the files of the compiled modules, by their full names."""
+    return {
+        f"{package}.{module}".replace("/", "."): ROOT / module_path(package, module)
         for package, modules in chosen_modules(ROOT).items()
         for module in modules
     }
-    closed = {
-        name: closed_classes((ROOT / path).read_text("utf-8")) for name, path in compiled.items()
-    }
-    compiled_paths = {Path(each) for each in compiled.values()}
-    interpreted = [
+
+
+def interpreted_files() -> list[Path]:
+    others = {*compiled_files().values(), ONLY_INTERPRETED}
+    return [
         path
         for room in ("rafterd", "rafter_*", "tests", "tools", "bench", "examples")
         for path in ROOT.glob(f"{room}/**/*.py")
-        if path.relative_to(ROOT) not in compiled_paths and path != ONLY_INTERPRETED
+        if path not in others
     ]
+
+
+def test_no_interpreted_class_has_a_base_that_is_compiled_and_closed() -> None:
+    closed = {
+        name: closed_classes(path.read_text("utf-8")) for name, path in compiled_files().items()
+    }
     found = {
         str(path.relative_to(ROOT)): impossible_bases(path.read_text("utf-8"), closed)
-        for path in interpreted
+        for path in interpreted_files()
     }
     assert {path: complaints for path, complaints in found.items() if complaints} == {}
 
@@ -169,3 +176,62 @@ def test_a_base_that_is_compiled_and_closed_is_found() -> None:
     assert impossible_bases(source, closed) == ["line 2: Derived(Base)"]
     decorator = "@mypyc_attr(allow_interpreted_subclasses=True)\n"
     assert closed_classes(module.format(decorator)) == set()
+
+
+def defaults_of(node: ast.ClassDef) -> set[str]:
+    """Return the attributes that get a value in the body of a class."""
+    targets = [each for line in node.body if isinstance(line, ast.Assign) for each in line.targets]
+    targets += [
+        line.target
+        for line in node.body
+        if isinstance(line, ast.AnnAssign) and "ClassVar" not in ast.unparse(line.annotation)
+    ]
+    return {ast.unparse(each) for each in targets} - {"__slots__"}
+
+
+def open_classes(source: str) -> dict[str, set[str]]:
+    """Return the defaults of the classes in a compiled module that allow interpreted subclasses."""
+    if "allow_interpreted_subclasses" not in source:
+        return {}
+    return {
+        node.name: defaults_of(node)
+        for node in ast.parse(source).body
+        if isinstance(node, ast.ClassDef)
+        and any("allow_interpreted_subclasses" in ast.unparse(each) for each in node.decorator_list)
+    }
+
+
+def unseen_defaults(source: str, bases: dict[str, set[str]]) -> list[str]:
+    """Complain of interpreted classes that override a default of one of the compiled `bases`.
+
+    Compiled code reads the attribute from its place in the object, and finds the base's value.
+    """
+    if bases.keys().isdisjoint(re.findall(r"\w+", " ".join(re.findall(r"class [^:]*", source)))):
+        return []
+    return [
+        f"line {node.lineno}: set {node.name}.{name} in __init__"
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.ClassDef)
+        for base in node.bases
+        for name in sorted(defaults_of(node) & bases.get(ast.unparse(base), set()))
+    ]
+
+
+def test_no_interpreted_class_overrides_a_default_of_a_compiled_base() -> None:
+    bases = {
+        name: defaults
+        for path in compiled_files().values()
+        for name, defaults in open_classes(path.read_text("utf-8")).items()
+    }
+    found = {
+        str(path.relative_to(ROOT)): unseen_defaults(path.read_text("utf-8"), bases)
+        for path in interpreted_files()
+    }
+    assert {path: complaints for path, complaints in found.items() if complaints} == {}
+
+
+def test_an_overridden_default_is_found() -> None:
+    bases = open_classes("@mypyc_attr(allow_interpreted_subclasses=True)\nclass Base:\n    a = 0")
+    source = "class Derived(Base):\n    {} = 1"
+    assert unseen_defaults(source.format("a"), bases) == ["line 1: set Derived.a in __init__"]
+    assert unseen_defaults(source.format("b"), bases) == []
