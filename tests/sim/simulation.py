@@ -567,9 +567,9 @@ class Cluster:
         """Check that blocked clients get the available values, in order."""
         live = set(self._live_groups())
         tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
+        self.clients += takers.clients  # what they have taken belongs to the history in any case
         if not takers.clients or not tags or not self._is_level_raised:
             return
-        self.clients += takers.clients
         feeder = self._make_idle_client()
         self.clients.append(feeder)
         takers.finish(tags, feeder)

@@ -21,3 +21,9 @@ def test_nor_does_one_whose_connections_keep_moving(seed: int) -> None:
     run = run_seed(seed, lambda plan: quick(with_moving_connections(small(plan))))
     assert not run.violation, f"{run.plan}\n{run.violation}"
     assert run.tally[PASSED] > 10
+
+
+@pytest.mark.long
+def test_values_that_waiting_clients_took_count_although_the_level_never_rose() -> None:
+    run = run_seed(530247656149, lambda plan: plan)  # a node is damaged during the upgrade
+    assert not run.violation, f"{run.plan}\n{run.violation}"
