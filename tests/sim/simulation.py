@@ -567,6 +567,7 @@ class Cluster:
         """Check that blocked clients get the available values, in order."""
         live = set(self._live_groups())
         tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
+        takers.stop()
         self.clients += takers.clients  # what they have taken belongs to the history in any case
         if not takers.clients or not tags or not self._is_level_raised:
             return

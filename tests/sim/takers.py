@@ -52,9 +52,15 @@ class Takers:
             client.move_on()
         self._rest(client)
 
-    def finish(self, tags: list[bytes], feeder: SimClient) -> None:
-        """Put as many values as there are clients into the pools of `tags`: all must be served."""
+    def stop(self) -> None:
+        """Begin no further waits."""
         self._is_over = True
+
+    def finish(self, tags: list[bytes], feeder: SimClient) -> None:
+        """Put as many values as there are clients into the pools of `tags`: all must be served.
+
+        The clients must have been stopped.
+        """
         puts = [self._workload.put(tag, 0) for tag in tags for _ in self.clients]
         self._feed(feeder, puts)
         waiting = [each for each in self.clients if set(self._waits.get(each, ())) & set(tags)]
