@@ -57,6 +57,8 @@ SETTLE_SECONDS = 3.0
 a second before its next attempt."""
 DRAIN_SECONDS = 30.0
 SICK_SECONDS = 10.0
+LOCK_SECONDS = 1.0
+"""About how long a transaction holds its locks with the slowest network and disks."""
 READ_BACK_DEPTH = 16
 TAKERS = 3
 CENSUS_CHANCE = 0.4
@@ -214,7 +216,7 @@ class Cluster:
             if self._mover is not None:
                 self._mover.finish()  # groups may have been created or emptied
         if backup is not None:
-            self._await_backup(backup)
+            self._await_backup(backup, takers)
         self._await_gateways()
         self._finish_clients()
         self._finish_takers(takers)
@@ -520,10 +522,13 @@ class Cluster:
 
     # ---- the end ------------------------------------------------------------------------------
 
-    def _finish_clients(self) -> None:
-        """Let the clients have their last answers."""
+    def _stop_clients(self) -> None:
         for client in self.clients:
             client.is_over = True
+
+    def _finish_clients(self) -> None:
+        """Let the clients have their last answers."""
+        self._stop_clients()
         self.world.wait(DRAIN_SECONDS, lambda: all(client.is_idle for client in self.clients))
         for client in self.clients:
             if not client.is_idle:
@@ -711,8 +716,17 @@ class Cluster:
         self.world.after(self.world.draw.uniform(0.0, self.plan.fault_seconds), backup.begin)
         return backup
 
-    def _await_backup(self, backup: Backup) -> None:
+    def _await_backup(self, backup: Backup, takers: Takers) -> None:
+        """Check that a backup succeeds after the last fault, if all groups are available.
+
+        A transaction keeps its place in the queue for a lock only within the request timeout. If
+        that is shorter than others may hold their locks, a backup needs a pause in their work.
+        """
         if self._live_groups() == self._groups() and self._is_level_raised:
+            timeout_seconds = float(self.plan.settings["client.request_timeout_seconds"])
+            if timeout_seconds < LOCK_SECONDS and not backup.is_whole:
+                self._stop_clients()
+                takers.stop()
             self.world.wait(2 * DRAIN_SECONDS, lambda: backup.is_whole)
             if not backup.is_whole:
                 self.world.violated("no backup can be taken, long after the last fault")
