@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.server.front_end.connection_state import Client
 from rafterd.cluster_map.layout_changes import placement_of
 from rafterd.multiraft.engine.replica import Replica
 from rafterd.multiraft.placement import group_members, node_of
@@ -533,6 +534,8 @@ class Cluster:
         for client in self.clients:
             if not client.is_idle:
                 self.world.violated("a command was never answered, and its connection never closed")
+        # A server executes the pipeline of a client that has given up, which may take minutes.
+        self.world.wait(10 * DRAIN_SECONDS, lambda: not self._has_closed_pipelines())
         if self._transactors is not None:
             self._transactors.finish(DRAIN_SECONDS)
             if self._live_groups() == self._groups():
@@ -545,6 +548,20 @@ class Cluster:
             self._readers.finish(2 * DRAIN_SECONDS)
         if self._searchers is not None:
             self._searchers.finish(2 * DRAIN_SECONDS)
+
+    def _has_closed_pipelines(self) -> bool:
+        """Return whether a server still works on a long pipeline whose client has closed."""
+        shards = [
+            *(shard for node in self.nodes.values() for shard in node.shards.values()),
+            *(gateway.shard for gateway in self.gateways.values() if gateway.shard is not None),
+        ]
+        return any(
+            each.has_unread_close() or each.state.client is not Client.SENDING
+            for shard in shards
+            if shard.is_serving
+            for each in shard.services.front.clients.connections.values()
+            if each.is_loading and each.blocked is None
+        )
 
     def _await_transactions(self) -> None:
         """Check that no locks or outcomes remain, if all groups are available."""
