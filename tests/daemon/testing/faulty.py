@@ -73,7 +73,8 @@ class IteratesSet(Store):
     def execute(self, name: str, number: str) -> Any:
         super().execute(name, number)
         # Other names for each command: two processes may agree on the first of a single set.
-        return next(iter({f"{each} {number}" for each in self.numbers}))
+        # Sorted, since the order of insertion changes with a snapshot, and that is another fault.
+        return next(iter({f"{each} {number}" for each in sorted(self.numbers)}))
 
 
 class WritesSet(Store):
