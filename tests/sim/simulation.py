@@ -45,6 +45,7 @@ from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan, with_shar
 from tests.sim.readers import Readers
 from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
+from tests.sim.shards import SimMain
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
 from tests.sim.workload import FILTER_KINDS, Workload
@@ -551,7 +552,7 @@ class Cluster:
 
     def _has_closed_pipelines(self) -> bool:
         """Return whether a server still works on a long pipeline whose client has closed."""
-        shards = [
+        shards: list[SimMain[Any]] = [
             *(shard for node in self.nodes.values() for shard in node.shards.values()),
             *(gateway.shard for gateway in self.gateways.values() if gateway.shard is not None),
         ]
