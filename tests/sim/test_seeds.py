@@ -25,17 +25,17 @@ def test_nor_does_one_whose_connections_keep_moving(seed: int) -> None:
 
 @pytest.mark.long
 def test_values_that_waiting_clients_took_count_although_the_level_never_rose() -> None:
-    run = run_seed(530247656149, lambda plan: plan)  # a node is damaged during the upgrade
+    run = run_seed(530247656149)  # a node is damaged during the upgrade
     assert not run.violation, f"{run.plan}\n{run.violation}"
 
 
 @pytest.mark.long
 def test_a_backup_succeeds_in_a_pause_of_transactions_that_outlast_the_request_timeout() -> None:
-    run = run_seed(743293773163, lambda plan: plan)  # the slowest network and disks
+    run = run_seed(743293773163)  # the slowest network and disks
     assert not run.violation, f"{run.plan}\n{run.violation}"
 
 
 @pytest.mark.long
 def test_no_transaction_remains_after_the_pipelines_of_clients_that_gave_up() -> None:
-    run = run_seed(140987450718, lambda plan: plan)  # they take a minute
+    run = run_seed(140987450718)  # they take a minute
     assert not run.violation, f"{run.plan}\n{run.violation}"
