@@ -8,6 +8,7 @@ import pytest
 from rafter_core.slices import WAITING
 from rafter_kv.server.dispatch import splitter
 from rafter_kv.server.dispatch.splitter import splitting
+from rafter_kv.version import CLIENT_NAME
 from tests.nemesis.clients import Connection
 from tests.sim.load import GAVE_UP, Application
 from tests.sim.plans import CLIENT_PORT
@@ -119,6 +120,15 @@ def test_a_dropped_transaction_leaves_no_lock_whichever_group_decides(group):
             leaving.send(multi(push(FAR), push(NEAR)))
         leaving.finish()
         assert ask(cluster, node, "RPUSH a job", "RPUSH b job") == ["1", "1"]
+
+
+def test_what_our_own_client_gives_up_is_dropped_too():
+    with scripted() as cluster:
+        with failover(cluster) as node:
+            leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
+            leaving.send([(b"CLIENT", b"SETNAME", CLIENT_NAME), push(FAR)])
+        assert leaving.finish()[GAVE_UP] == 1
+        assert lengths(cluster, node) == [0, 0]
 
 
 def test_what_a_silent_leader_has_received_is_executed_but_nothing_behind_it():

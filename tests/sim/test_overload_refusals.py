@@ -6,6 +6,7 @@ import contextlib
 import pytest
 
 from rafter_kv.server.connection.reply_queue import ReplyQueue
+from rafter_kv.version import CLIENT_NAME
 from rafterd.shard import data_groups
 from tests.nemesis.clients import Connection
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, script
@@ -70,6 +71,18 @@ def test_a_long_burst_is_refused_in_time_although_no_client_times_out_any_more()
         pool.offer(WORK, 2 / COST, 7)
         assert {*pool.offer(WORK, 2 / COST, 9)} == {"ok", "BUSY"}
         pool.finish()
+
+
+@pytest.mark.parametrize(("name", "is_refused"), [(b"pool", True), (CLIENT_NAME, False)])
+def test_our_own_client_is_not_refused_however_often_it_times_out(name, is_refused):
+    with scripted(nodes=1) as cluster:
+        Application(cluster, "patient").repeat(WORK, 5, clients=70)
+        let_pass(cluster, 1)
+        outcomes = Application(cluster, "any", 1.0).offer(
+            [(b"CLIENT", b"SETNAME", name), *WORK], 20, 2.5
+        )
+        assert outcomes[GAVE_UP]
+        assert bool(outcomes["BUSY"]) == is_refused
 
 
 def test_a_client_that_sends_twice_and_closes_is_served_while_refusals_wait():

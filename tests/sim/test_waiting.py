@@ -2,6 +2,7 @@
 
 import pytest
 
+from rafter_kv.version import OWN_CLIENT_NAMES
 from rafterd.kv_service.router import lanes
 from tests.sim.gateways import GATEWAY
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, make_long, script
@@ -94,6 +95,23 @@ def test_a_transaction_that_its_client_has_left_is_dropped_wherever_it_waits(bus
         assert leaving.finish()[GAVE_UP] == 1
         owner.finish()
         assert ask(cluster, 1, "EXISTS {a}n {b}n") == ["0"]
+
+
+@pytest.mark.parametrize("name", OWN_CLIENT_NAMES)
+def test_what_our_own_client_has_left_is_dropped_too(name):
+    blocking = [(b"BLMOVE", b"{b}jobs", b"{b}taken", b"LEFT", b"LEFT", b"1")]
+    paused = [(b"SET", b"{b}pad", bytes(20_000)), INCR] * 50
+    requests = [*REQUESTS.values(), blocking, paused]
+    with scripted(nodes=1, groups=2) as cluster:
+        ask(cluster, 1, "RPUSH {b}jobs first")
+        owner = begin(cluster, LONG["write"])
+        leaving = Application(cluster, "leaving", PATIENCE_SECONDS)
+        for request in requests:
+            leaving.send([(b"CLIENT", b"SETNAME", name), *request])
+        assert leaving.finish()[GAVE_UP] == len(requests)
+        owner.finish()
+        let_pass(cluster, 1.0)
+        assert ask(cluster, 1, "EXISTS {a}n {b}n {b}taken {b}pad") == ["0"]
 
 
 @pytest.mark.parametrize("taken", [b"{b}taken", b"{a}taken"], ids=["one group", "two groups"])

@@ -6,6 +6,10 @@ polled periodically.
 
 Slots may move between the status and the transaction. The snapshots cover every slot exactly once
 if each expected group has one, and the transaction counted no others. Otherwise it is repeated.
+
+Each attempt gives its snapshots a new name, so that those of different times are never mixed. A
+leader keeps only one snapshot of a group. An attempt that got no answer may commit later, and its
+snapshots then block those of the next. So the names of all attempts are kept, to release them.
 """
 
 from __future__ import annotations
@@ -68,7 +72,7 @@ class BackupSource:
         """The incarnations of the cluster's nodes, after `prepare`."""
         self.settings: dict[str, str] | None = None
         """The values of CONFIG SET, after `prepare`."""
-        self._name = ""
+        self._names: list[str] = []  # of the attempts, the latest first
         self._miscounts = Counter[tuple[int, ...]]()
         # By group, the node that keeps its snapshot.
         self._nodes: dict[int, int] = {}
@@ -148,23 +152,39 @@ class BackupSource:
             raise Unavailable("slots have moved to other groups")
 
     def _abandon(self, members: dict[int, list[int]]) -> None:
-        """Drop the snapshots of a failed attempt wherever they are: they would block the next."""
+        """Drop the snapshots of failed attempts wherever they are: they would block the next."""
         with contextlib.suppress(RafterError):
             members = members | _members(fetch_status(self._client))
         unreachable: set[int] = set()
         for group, nodes in members.items():
             for node in {*nodes} - unreachable:
                 try:
-                    self._ask(group, node, RELEASE_OFFSET)
-                except ServerError:
-                    continue
+                    self._drop_own(group, node)
                 except RafterError:
                     unreachable.add(node)
 
+    def _drop_own(self, group: int, node: int) -> bool:
+        """Release a node's snapshot of a group; return False if no attempt has left one there."""
+        for name in self._names:
+            try:
+                self._ask(group, node, RELEASE_OFFSET, name)
+            except ServerError as error:
+                if error.code != "BUSY":
+                    break
+            else:
+                return True
+        return False
+
     def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
-        self._name = PACKED_PREFIX + secrets.token_hex(8)
-        reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
+        self._names.insert(0, PACKED_PREFIX + secrets.token_hex(8))
+        try:
+            reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._names[0]]])
+        except UnknownOutcome as error:
+            raise Unavailable(
+                f"{error}. If the cluster is healthy, the backup has waited for the locks of other "
+                "transactions: raise --timeout, or run it when there are fewer"
+            ) from error
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:
                 return milliseconds(seconds, microseconds), groups
@@ -176,6 +196,8 @@ class BackupSource:
             try:
                 self._ask_patiently(group, node, _PAST_THE_END, _SEARCH_SECONDS)
             except ServerError as error:
+                if error.code == "BUSY" and self._drop_own(group, node):
+                    raise Unavailable("an earlier attempt has committed late") from error
                 if error.code != "NOIMAGE":
                     raise
             except (Unavailable, TimedOut):
@@ -215,9 +237,9 @@ class BackupSource:
                     raise
                 time.sleep(_PAUSE_SECONDS)
 
-    def _ask(self, group: int, node: int, offset: int) -> SnapshotChunk:
+    def _ask(self, group: int, node: int, offset: int, name: str = "") -> SnapshotChunk:
         reply = self._client.call(
-            b"RAFTER.IMAGEPART", self._name, group, node, offset, read_only=True
+            b"RAFTER.IMAGEPART", name or self._names[0], group, node, offset, read_only=True
         )
         match reply:
             case [bytes(data), int(size_bytes), int(is_complete), int(ahead_ms)]:

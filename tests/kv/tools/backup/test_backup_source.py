@@ -64,9 +64,39 @@ def test_a_transaction_that_does_not_succeed_is_tried_again(
         source.prepare()
 
 
-def test_a_concurrent_backup_is_reported_and_left_alone(
+def test_an_attempt_that_commits_late_does_not_block_the_next(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names: list[bytes] = []
+
+    def keep(arguments: list[bytes]) -> bytes:
+        names.append(arguments[0])
+        if len(names) > 2:  # the first attempt commits just before the third
+            late = names[0] if len(names) == 3 else arguments[0]
+            server.kept = dict.fromkeys(server.images, late) | server.kept
+        return b"+QUEUED\r\n"
+
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.handlers[b"RAFTER.IMAGE"] = keep
+    server.refusals = [b"-TIMEOUT unknown\r\n"] * 2
+    source.prepare()
+    assert server.kept == dict.fromkeys(server.images, names[3])
+
+
+def test_a_transaction_without_an_answer_is_explained(
     server: ClusterServer, source: BackupSource
 ) -> None:
+    server.refusals = [b"-TIMEOUT unknown\r\n"] * 10_000
+    with pytest.raises(Unavailable, match=r"unknown.*locks of other transactions.*--timeout"):
+        source.prepare()
+
+
+@pytest.mark.parametrize("failures", [0, 2])
+def test_a_concurrent_backup_is_reported_and_left_alone(
+    server: ClusterServer, monkeypatch: pytest.MonkeyPatch, failures: int
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.refusals = [b"-TIMEOUT unknown\r\n"] * failures
     with Client([server.endpoint]) as client, BackupSource(client) as other:
         server.handlers[b"RAFTER.IMAGE"] = lambda _: b"+QUEUED\r\n"
         server.kept = dict.fromkeys(server.images, b"first")
