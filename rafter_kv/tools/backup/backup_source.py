@@ -63,6 +63,10 @@ class SnapshotChunk(NamedTuple):
     ahead_ms: int
 
 
+class _LateAttempt(Unavailable):
+    """The snapshots of an earlier attempt were in the way."""
+
+
 class BackupSource:
     """The snapshots of one backup; to be used in a `with` block, which frees them."""
 
@@ -84,6 +88,8 @@ class BackupSource:
     def __exit__(self, *_: object) -> None:
         for group in self.groups:
             self._release(group)
+        if len(self._names) > 1:
+            self._abandon({})
 
     @property
     def groups(self) -> list[int]:
@@ -98,6 +104,8 @@ class BackupSource:
         end = time.monotonic() + PATIENCE_SECONDS
         while True:
             try:
+                with contextlib.suppress(_LateAttempt):  # worth a repeat, even after the end
+                    return self._prepare_once()
                 return self._prepare_once()
             except (Unavailable, UnknownOutcome, TimedOut) as error:
                 # A leader has changed, slots have moved, or many transactions are in flight.
@@ -197,7 +205,7 @@ class BackupSource:
                 self._ask_patiently(group, node, _PAST_THE_END, _SEARCH_SECONDS)
             except ServerError as error:
                 if error.code == "BUSY" and self._drop_own(group, node):
-                    raise Unavailable("an earlier attempt has committed late") from error
+                    raise _LateAttempt("an earlier attempt has committed late") from error
                 if error.code != "NOIMAGE":
                     raise
             except (Unavailable, TimedOut):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 
@@ -64,10 +65,13 @@ def test_a_transaction_that_does_not_succeed_is_tried_again(
         source.prepare()
 
 
-def test_an_attempt_that_commits_late_does_not_block_the_next(
+def test_an_attempt_that_commits_late_does_not_block_even_the_last(
     server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names: list[bytes] = []
+    # Each attempt takes 12 s, so the third ends after the patience has run out.
+    clock = SimpleNamespace(monotonic=lambda: 12.0 * len(names), sleep=lambda _: None)
+    monkeypatch.setattr(backup_source, "time", clock)
 
     def keep(arguments: list[bytes]) -> bytes:
         names.append(arguments[0])
@@ -81,6 +85,19 @@ def test_an_attempt_that_commits_late_does_not_block_the_next(
     server.refusals = [b"-TIMEOUT unknown\r\n"] * 2
     source.prepare()
     assert server.kept == dict.fromkeys(server.images, names[3])
+
+
+def test_an_attempt_that_commits_while_the_next_is_read_leaves_nothing(
+    server: ClusterServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.refusals = [b"-TIMEOUT unknown\r\n"]
+    with Client([server.endpoint]) as client, BackupSource(client) as source:
+        source.prepare()
+        assert b"".join(source.chunks(1)) == server.images[1]
+        first = next(each[1] for each in server.commands if each[0] == b"RAFTER.IMAGE")
+        server.kept[1] = first
+    assert server.kept == {}
 
 
 def test_a_transaction_without_an_answer_is_explained(
