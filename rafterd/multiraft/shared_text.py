@@ -57,3 +57,16 @@ class SharedText:
 
     def read(self) -> bytes | None:
         return self.change(lambda text: text)
+
+
+class LocalText(SharedText):
+    """For a node that is one process. It needs no descriptor, which would outlast the node."""
+
+    def __init__(self) -> None:
+        self._text: bytes | None = None
+
+    def change(self, edit: Callable[[bytes | None], bytes | None]) -> bytes | None:
+        after = edit(self._text)
+        if after is not None:
+            self._text = after
+        return after

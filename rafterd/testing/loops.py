@@ -71,16 +71,17 @@ class SimLoop(asyncio.AbstractEventLoop):
     def end_tasks(self) -> None:
         """Close the coroutines of this process that have not ended, at the end of the simulation.
 
-        Otherwise they would be finalized at some later, unexpected time.
+        Otherwise they would be finalized at some later, unexpected time. Their `finally` blocks may
+        start further tasks. Those must belong to this loop, since a real one would keep them.
         """
-        tasks, self._tasks = self._tasks, []
-        for task in tasks:
-            coroutine = task.get_coro()
-            # One that waits again in a `finally` block refuses to close, once for each such wait.
-            for _ in range(CLOSES_MAX):
-                with contextlib.suppress(Exception):
-                    coroutine.close()
-                    break
+        before = events._get_running_loop()
+        events._set_running_loop(self)
+        try:
+            for task in self._tasks:  # which may grow meanwhile
+                _close(task)
+        finally:
+            events._set_running_loop(before)
+        self._tasks.clear()
 
     def pause(self, seconds: float) -> None:
         """Stand still for some time, as after SIGSTOP."""
@@ -306,6 +307,15 @@ class SimLoop(asyncio.AbstractEventLoop):
         protocol = protocol_factory()
         sock.transport.begin(self, protocol)
         return sock.transport, protocol
+
+
+def _close(task: asyncio.Task[Any]) -> None:
+    coroutine = task.get_coro()
+    # One that waits again in a `finally` block refuses to close, once for each such wait.
+    for _ in range(CLOSES_MAX):
+        with contextlib.suppress(Exception):
+            coroutine.close()
+            break
 
 
 def _finish(future: asyncio.Future[Result], result: Result) -> None:

@@ -14,6 +14,7 @@ from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.shared import SharedState
+from rafterd.multiraft.shared_text import LocalText
 from rafterd.shard.gateway.host import GatewayHost
 from rafterd.shard.gateway.services import GatewayServices
 from rafterd.supervisor.gateway import _DEFAULTS, _FIXED
@@ -177,7 +178,7 @@ class SimGateway:
         config = with_settings(config, {key: settings[key] for key in inherited if key in settings})
         incarnation = self._world.random_bits(63) + 1
         identity = identity_from_config(config)._replace(incarnation=incarnation, shards=1)
-        shared = SharedState(1, config.cluster.groups, config.nodes)
+        shared = SharedState(1, config.cluster.groups, config.nodes, LocalText)
         self._world.note(f"gateway {self.node} is invited as {config.node.id}")
         return ShardBoot(config, identity, 0, shared, None, {}, NodeTls(config))  # type: ignore[arg-type]  # no supervisor to tell
 

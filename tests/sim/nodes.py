@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,7 @@ from rafterd.multiraft.engine.flusher import Flusher, OnDone
 from rafterd.multiraft.engine.resources import Resources
 from rafterd.multiraft.placement import shard_of_group
 from rafterd.multiraft.shared import SharedState
-from rafterd.multiraft.shared_text import SharedText
+from rafterd.multiraft.shared_text import LocalText
 from rafterd.recovery.recovery import open_recovery
 from rafterd.serving.connections.connection_mover import RESTLESS
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
@@ -38,19 +38,6 @@ from tests.sim.shards import SimShard
 
 RESTART_SECONDS = (0.05, 1.0)
 START_RETRY_SECONDS = 1.0
-
-
-class _LocalText(SharedText):
-    """Needs no file descriptor, which would stay open until the simulation is collected."""
-
-    def __init__(self) -> None:
-        self._text: bytes | None = None
-
-    def change(self, edit: Callable[[bytes | None], bytes | None]) -> bytes | None:
-        after = edit(self._text)
-        if after is not None:
-            self._text = after
-        return after
 
 
 class SimNode:
@@ -132,8 +119,9 @@ class SimNode:
             self.kill()
             self.world.after(START_RETRY_SECONDS, self.start)
             return
-        self._shared = SharedState(self.shard_count, self.plan.groups, self._config.nodes)
-        self._shared.file_text = _LocalText()
+        self._shared = SharedState(
+            self.shard_count, self.plan.groups, self._config.nodes, LocalText
+        )
         if self.plan.moves_connections:
             self._mailboxes = SimMailboxes(self.world, self.shard_count)
         for shard in range(self.shard_count):

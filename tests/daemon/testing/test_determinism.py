@@ -89,6 +89,25 @@ def test_no_process_code_runs_after_the_simulation_ends() -> None:
     assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
 
 
+def test_a_task_that_begins_during_the_end_stays_in_the_simulation() -> None:
+    """Any other loop would keep the whole world alive."""
+    tasks: list[asyncio.Task[None]] = []
+    cleanup = asyncio.sleep(1.0)
+
+    async def work() -> None:
+        try:
+            await asyncio.sleep(60.0)
+        finally:
+            tasks.append(asyncio.ensure_future(cleanup))
+
+    bench = Bench()
+    with determined_by(bench.world):
+        bench.near.create_task(work())
+        bench.run()
+    assert [task.get_loop() for task in tasks] == [bench.near]
+    assert inspect.getcoroutinestate(cleanup) == inspect.CORO_CLOSED
+
+
 def test_a_generator_without_a_seed_is_not_determined() -> None:
     """So none may be made while a simulation runs: the real code takes one from its environment."""
     values = set()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -27,6 +28,19 @@ def test_commands_of_all_nodes_are_applied_once_by_all(tmp_path: Path) -> None:
             assert await group.read("value") == 60
             assert await group.read("commands") == 60
         await asyncio.gather(*(node.close() for node in nodes))
+
+    asyncio.run(main())
+
+
+def test_a_closed_node_holds_no_descriptor(tmp_path: Path) -> None:
+    async def main() -> None:
+        config, nodes, opened = configs(tmp_path, 1)[1], [], []
+        for _ in range(3):
+            async with Node(config) as node:
+                await (await node.open_group(1, Counter)).propose(b"1")
+            nodes.append(node)
+            opened.append(len(os.listdir("/proc/self/fd")))
+        assert opened[-1] <= opened[0]
 
     asyncio.run(main())
 
