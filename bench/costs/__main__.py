@@ -116,7 +116,7 @@ def too_fast_growing(matrix: Matrix, samples: list[Sample]) -> Iterator[str]:
             each for each in samples if (each.work is Work.QUADRATIC) == (sizes is QUADRATIC_SIZES)
         ]
         pairs: list[tuple[Cell, Cell]] = []
-        for repetitions in (1, REPETITIONS[0]):
+        for repetitions in (1, REPETITIONS[-1]):
             if some:
                 small, large = ([*matrix.cells(some, size, True, repetitions)] for size in sizes)
                 pairs = [
