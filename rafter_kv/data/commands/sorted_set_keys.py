@@ -9,6 +9,7 @@ from rafter_kv.costs import pages_of
 from rafter_kv.data.commands.long_replies import is_long, long_reply
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
+from rafter_kv.data.values.entry_order import Order
 from rafter_kv.data.values.order_chunks import AnyEntry
 from rafter_kv.data.values.sorted_set import Entry, SortedSet
 from rafter_kv.data.values.table import Table
@@ -113,14 +114,22 @@ def _store_scores(
 
 
 def range_reply(
-    members: SortedSet, start: int, stop: int, is_reverse: bool, has_scores: bool
+    members: SortedSet,
+    start: int,
+    stop: int,
+    is_reverse: bool,
+    has_scores: bool,
+    searched: Order | None = None,
 ) -> Result:
-    """Return the members from position `start` to before `stop`."""
+    """Return the members from position `start` to before `stop`.
+
+    For `searched`, see `SortedSet.remove_between`.
+    """
     if is_long(members, (stop - start) * (2 if has_scores else 1)):
         pages = members.pages_between(start, stop, is_reverse)
         words = chain.from_iterable(map(words_of, pages, repeat(has_scores)))
         return long_reply(members, PAIRS if has_scores else "", stop - start, words)
-    entries = members.order().between(start, stop)
+    entries = (members.order() if searched is None else searched).between(start, stop)
     return words_of(entries[::-1] if is_reverse else entries, has_scores, True)
 
 

@@ -229,10 +229,10 @@ def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     Also handles the older commands that imply BYSCORE, BYLEX or REV.
     """
     options = _Options(arguments[0], arguments[4:])
-    members, (first, end) = _find(keyspace, arguments[1:4], options, now_ms)
+    members, order, (first, end) = _find(keyspace, arguments[1:4], options, now_ms)
     if members is None:
         return [PAIRS] if options.has_scores else []
-    return range_reply(members, first, end, options.is_reverse, options.has_scores)
+    return range_reply(members, first, end, options.is_reverse, options.has_scores, order)
 
 
 def _stored_count(arguments: Arguments) -> int:
@@ -251,7 +251,7 @@ def _stored_count(arguments: Arguments) -> int:
 def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     options = _Options(arguments[0], arguments[5:])
-    members, (first, end) = _find(keyspace, arguments[2:5], options, now_ms)
+    members, _, (first, end) = _find(keyspace, arguments[2:5], options, now_ms)
     # Redis counts the members beforehand only if they are asked for by rank.
     expected = end - first if options.kind == _RANK else 0
     entries = (members or SortedSet()).between(first, end, options.is_reverse)
@@ -261,16 +261,17 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
 
 def _find(
     keyspace: KeySpace, source: Arguments, options: _Options, now_ms: int
-) -> tuple[SortedSet | None, Span]:
-    """Return a sorted set, and where its range is. `source` is the key and the two bounds."""
+) -> tuple[SortedSet | None, Order | None, Span]:
+    """Return a sorted set, its order, and where the range is. `source` is the key and bounds."""
     key, low, high = source
     if options.is_reverse and options.kind != _RANK:
         low, high = high, low
     wanted = parse_range(options.kind, low, high)
     members = read_sorted_set(keyspace, key, now_ms)
     if members is None:
-        return None, (0, 0)
-    return members, options.limited(wanted.span(members.order(), options.is_reverse))
+        return None, None, (0, 0)
+    order = members.order()
+    return members, order, options.limited(wanted.span(order, options.is_reverse))
 
 
 @command(b"ZCOUNT", 4, READ_FAST, "2.0.0", "Counts the members with scores in a range.", _LOG,
@@ -305,11 +306,12 @@ def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremen
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None:
         return 0
-    first, end = wanted.span(members.order(), False)
+    order = members.order()
+    first, end = wanted.span(order, False)
     if end - first == len(members):
         keyspace.changed(key, SortedSet(), name.lower())  # which frees the members incrementally
         return end
-    yield from members.discard_between(first, end)
+    yield from members.discard_between(first, end, order)
     if first < end:
         keyspace.changed(key, members, name.lower())
     return end - first

@@ -21,13 +21,21 @@ def _entry_at(data: bytes, at: i64) -> AnyEntry:
 
 
 class PackedOrder(Order):
-    """Walks over the array. A command on a few members does not sort them all."""
+    """Walks over the array. A command on a few members does not sort them all.
 
-    __slots__ = ("_count", "_data")
+    It remembers its last two searches, which usually are for the bounds of a range. If `between`
+    then asks for that range, one walk finds the entries by comparing them with the bounds.
+    """
+
+    __slots__ = ("_count", "_data", "_high", "_low", "_start", "_stop")
 
     def __init__(self, data: bytes, count: int) -> None:
         self._data = data
         self._count = count
+        # The entries that were searched for, and their positions.
+        self._low: AnyEntry = None
+        self._high: AnyEntry = None
+        self._start = self._stop = -1
 
     def __len__(self) -> int:
         return self._count
@@ -46,6 +54,8 @@ class PackedOrder(Order):
             if other < score or (other == score and string_at(data, at) < member):
                 below += 1
             at = end_of(data, after)
+        self._low, self._start = self._high, self._stop
+        self._high, self._stop = entry, below
         return below
 
     def at(self, position: int) -> AnyEntry:
@@ -92,10 +102,29 @@ class PackedOrder(Order):
         members = [string_at(data, at) for at in offsets]
         return _entry_at(data, offsets[members.index(max(members) if is_last else min(members))])
 
+    def _between_bounds(self) -> list[Any]:
+        data, low, high = self._data, float(self._low[0]), float(self._high[0])
+        first: bytes = self._low[1]
+        end: bytes = self._high[1]
+        entries: list[Any] = []
+        at: i64 = first_offset(data) + 1
+        while at < len(data):
+            after = end_of(data, at)
+            score = score_at(data, after)
+            if low <= score <= high:
+                member = string_at(data, at)
+                if (score > low or member >= first) and (score < high or member < end):
+                    entries.append((score, member))
+            at = end_of(data, after)
+        entries.sort()
+        return entries
+
     def between(self, start: int, stop: int) -> list[Any]:
         data, stop = self._data, min(stop, self._count)
         if start >= stop:
             return []
+        if start == self._start and stop == self._stop:
+            return self._between_bounds()
         if stop == 1 or start == self._count - 1:
             return [self._extreme(stop > 1)]
         scores = self._scores()

@@ -334,9 +334,12 @@ class SortedSet(TableCollection):
                 begin = start + done
                 yield order.between(begin, min(begin + size, stop))
 
-    def remove_between(self, start: int, stop: int) -> list[Entry]:
-        """Remove the entries from position `start` to before `stop` of the order; return them."""
-        order = self.order()
+    def remove_between(self, start: int, stop: int, searched: Order | None = None) -> list[Entry]:
+        """Remove the entries from position `start` to before `stop` of the order; return them.
+
+        A caller that has just found the positions in `order` passes that, which saves time.
+        """
+        order = self.order() if searched is None else searched
         entries: list[Entry] = (
             order.cut(start, stop) if isinstance(order, EntryOrder) else order.between(start, stop)
         )
@@ -348,12 +351,16 @@ class SortedSet(TableCollection):
                 self._follow(self._index, member, score, None)
         return entries
 
-    def discard_between(self, start: int, stop: int) -> Incremental[None]:
+    def discard_between(
+        self, start: int, stop: int, searched: Order | None = None
+    ) -> Incremental[None]:
         """Like `remove_between`, for any number of entries, which it does not return."""
         order, count = self._order, stop - start
         if order is None or not self.filters_faster(count):
             for left in range(count, 0, -CHANGES_PER_PAGE):
-                size = len(self.remove_between(start, start + min(left, CHANGES_PER_PAGE)))
+                size = min(left, CHANGES_PER_PAGE)
+                self.remove_between(start, start + size, searched)
+                searched = None  # the set has changed
                 yield size * self.table.change_cost
             return
         span = _Span(order.at(start), order.at(stop - 1))

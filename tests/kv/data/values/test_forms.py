@@ -14,6 +14,7 @@ from rafter_kv.data.values.hash_value import HashValue
 from rafter_kv.data.values.list_value import ListValue
 from rafter_kv.data.values.packed_array import as_plain, is_dense
 from rafter_kv.data.values.packed_collection import PackedCollection, pack
+from rafter_kv.data.values.packed_order import PackedOrder
 from rafter_kv.data.values.set_value import SetValue
 from rafter_kv.data.values.sorted_set import SortedSet
 from tests.support.scale import scaled
@@ -112,6 +113,28 @@ def test_a_collection_that_rests_between_commands_behaves_like_one_in_use(
         assert repr([*idle.image_parts()]) == repr([*busy.image_parts()])
         assert idle.size_bytes == busy.size_bytes
         assert not is_forked or [*original.image_parts()] == before
+
+
+@pytest.mark.parametrize("scores", [SCORES, (0.0,)], ids=["mixed", "equal"])
+@pytest.mark.parametrize("size", [3, 20, 128])
+def test_a_packed_sorted_set_reads_and_removes_the_range_between_two_searches(
+    size: int, scores: tuple[float, ...]
+) -> None:
+    random, busy = Random(size), SortedSet()
+    while len(busy) < size:
+        busy.put(text(random, size), random.choice(scores))
+    entries = [*busy.order()]
+    for _ in range(60):
+        idle = rested(busy)
+        order = idle.order()
+        assert isinstance(order, PackedOrder)
+        low, high = ((random.choice(scores), text(random, size)) for _ in range(2))
+        start, stop = order.position(low), order.position(high)
+        assert order.between(start, stop) == [each for each in entries if low <= each < high]
+        assert order.between(start + 1, stop) == entries[start + 1 : stop]
+        assert order.between(start, stop + 1) == entries[start : stop + 1]
+        finish(idle.discard_between(start, max(start, stop), order))
+        assert [*idle.order()] == [each for each in entries if not low <= each < high]
 
 
 @pytest.mark.parametrize("kind", KINDS[:4])
