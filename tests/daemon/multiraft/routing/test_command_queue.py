@@ -81,6 +81,16 @@ class Comparison:
             each.deadline_seconds = self.timeout.start()
         self.model = staying + moved
 
+    def put_behind(self) -> None:
+        slot = self.random.choice(self.slots)
+        first = self.model[: self.random.randint(0, self.queue.count_before_unit())]
+        indexes = [at for at, each in enumerate(first) if each.slot is slot]
+        ahead = [each for each in first if each.slot is not slot]
+        assert self.queue.put_behind(indexes, len(first)) == len(ahead)
+        for each in ahead:
+            each.deadline_seconds = first[0].deadline_seconds
+        self.model[: len(first)] = ahead + [first[at] for at in indexes]
+
     def take(self) -> None:
         if not self.model:
             return
@@ -104,6 +114,7 @@ class Comparison:
 def test_commands_keep_their_slots_units_and_deadlines_however_they_are_moved(seed: int) -> None:
     both = Comparison(seed)
     steps = [both.add, both.add, both.tick, both.put_first, both.postpone, both.take, both.take]
+    steps.append(both.put_behind)
     for _ in range(300):
         both.random.choice(steps)()
         by_seconds = both.now_seconds + both.random.randint(-5, 5)
