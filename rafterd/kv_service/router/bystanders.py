@@ -28,7 +28,11 @@ _LONG_SHARE: Final = 0.25
 
 
 class _Answered(Replies):
-    """Takes the place of a slot that has had its replies, and discards the late ones."""
+    """Takes the place of a slot that has had its replies, and discards the late ones.
+
+    All commands of the slot share it. The router decides once for each slot whether to drop its
+    commands, and only so does a transaction stay whole.
+    """
 
     __slots__ = ()
 
@@ -116,6 +120,7 @@ def _answer_batch(outbound: KvBatch, sources: set[object]) -> int:
     written = outbound.batch.write_positions
     writes = None if written is None else set(written)
     repeated: set[object] = set()  # their results are void from a deferred read on
+    stand_ins: dict[Completion, _Answered] = {}
     for at, slot in enumerate(outbound.slots):
         if isinstance(slot, _Answered) or slot.source not in sources:
             if outbound.is_unit:
@@ -129,7 +134,9 @@ def _answer_batch(outbound: KvBatch, sources: set[object]) -> int:
             is_write = writes is None or at in writes
             is_void = slot.source in repeated
             results.append(NOT_STARTED if is_void else _result_so_far(outbound, at, slot, is_write))
-            outbound.slots[at], outbound.positions[at] = _Answered(slot.connection, 1), 0
+            if slot not in stand_ins:
+                stand_ins[slot] = _Answered(slot.connection, 1)
+            outbound.slots[at], outbound.positions[at] = stand_ins[slot], 0
     deliver(slots, positions, results)
     return sum([result is UNKNOWN_OUTCOME for result in results])
 
