@@ -4,8 +4,9 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
+from rafter_kv.data.machine.logged_reads import KEPT_BYTES_MAX
 from rafter_kv.data.machine.machine import BatchOutcome, KeyValueMachine
-from rafter_kv.data.machine.steps import TOGETHER
+from rafter_kv.data.machine.steps import TOGETHER, TRANSACTION
 from rafter_kv.results import PagedArray, Result
 
 READS = (
@@ -59,3 +60,12 @@ def test_logged_reads_agree_on_a_replica_restored_from_an_image(in_slices: bool)
     # What follows is evaluated by one replica again.
     answers = [machine.lookup(([(b"RANDOMKEY",)], 0)) for _ in range(20)]
     assert any(answer != answers[0] for answer in answers)
+
+
+def test_a_long_reply_behind_a_small_transaction_within_a_unit_is_kept_for_a_retry() -> None:
+    """A pipeline may travel as a unit. Replicas of 0.8.0 keep all its replies."""
+    machine, value = KeyValueMachine(), b"v" * (KEPT_BYTES_MAX + 1)
+    results(machine, entry(1, b"SET long " + value))
+    first = entry(2, TOGETHER, TRANSACTION + b" 1", b"INCR count", b"GET long")
+    assert results(machine, first)[-2:] == [1, value]
+    assert results(machine, first._replace(index=3))[-2:] == [1, value]
