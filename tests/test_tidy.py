@@ -43,6 +43,14 @@ LOG_CALLS = {"debug", "info", "warning", "error", "exception", "critical", "log"
 LOG_LINE_FIELDS = {"ts", "level", "node", "event", "logger", "exception"}
 """What each line of the log has anyway; those of shards have `shard` as well."""
 
+BUILD_REPORTS = {
+    "rafter_kv/compilation.py",  # for --version, the log and the status page
+    "rafter_kv/server/commands/info.py",
+    "rafterd/supervisor/metrics.py",
+}
+"""The modules that may ask whether they are compiled, since they only report it."""
+BUILD_PROBE = re.compile(r"\b(?:is_compiled|BuiltinFunctionType|isbuiltin|RAFTER_COMPILED)\b")
+
 HOME_PATH = re.compile(r"(?<![\w.])/(?:home|Users|root)/\w")
 IMPORTED_TEST = re.compile(r"^ *(?:from|import) (?:.*\btest_|.*\([^)]*\btest_)", re.MULTILINE)
 NAMED_TEST = re.compile(r"(tests/[\w/]+\.py)::(\w+)")
@@ -129,6 +137,15 @@ def forbidden_words(source: str) -> list[str]:
         f"line {call.lineno}: {call.func.id}()"
         for call in calls
         if isinstance(call.func, ast.Name) and call.func.id in FORBIDDEN_CALLS
+    ]
+
+
+def build_probes(source: str) -> list[str]:
+    """Complain of code that asks whether it is compiled: both builds must take the same paths."""
+    return [
+        f"line {number}: {match[0]}"
+        for number, line in enumerate(source.splitlines(), 1)
+        if (match := BUILD_PROBE.search(line))
     ]
 
 
@@ -370,6 +387,7 @@ def test_modules_keep_the_rules(module: Path) -> None:
     assert long_parts(source) == []
     assert missing_docstrings(source) == []
     assert forbidden_words(source) == []
+    assert module.as_posix() in BUILD_REPORTS or build_probes(source) == []
     assert unclear_precedence(source) == []
     assert unnamed_events(source) == []
     # A package says what it exports; in a module, private names begin with an underscore.
@@ -488,6 +506,9 @@ def test_every_package_is_typed() -> None:
         (forbidden_words, "from yaml import load"),
         (forbidden_words, "def f():\n    import marshal as m"),
         (forbidden_words, "print(eval(x))"),
+        (build_probes, "from rafter_kv.compilation import is_compiled as is_fast"),
+        (build_probes, "SIZE = 512 if compilation.is_compiled() else 32"),
+        (build_probes, "isinstance(walk, types.BuiltinFunctionType)"),
         (unclear_precedence, "a << b - 1"),
         (unclear_precedence, "a >> 8 & 255"),
         (unclear_precedence, "(a + 1) * (b) & c"),
@@ -524,6 +545,7 @@ def test_a_rule_finds_violations(rule: Callable[[str], list[str]], source: str) 
         (missing_docstrings, ""),
         (missing_docstrings, '"""M."""\ndef _f(): ...\nclass _C:\n    def f(self): ...'),
         (forbidden_words, "os.execv(a, b); literal_eval(c); text = 'pickle'"),
+        (build_probes, "from rafter_kv.compilation import describe  # whether it is compiled"),
         (unclear_precedence, "(a << (b - 1)) & c; a | b | (c << 8); a + b * c; x: A | B | None"),
         (impure_core, "import random\ndef f(g: random.Random): ...\nfrom . import log"),
         (impure_core, "import msgpack, xxhash, enum\nfrom rafter_core.log import Log"),

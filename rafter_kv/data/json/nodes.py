@@ -176,7 +176,7 @@ def text_of(node: Node) -> Incremental[bytes]:
 
 
 def _short_child(parent: Node, head: int, begin: int) -> Node | None:
-    """Return the child whose value is at `begin`, if it is short and not deep."""
+    """Return the child whose value is at `begin`, if it is short."""
     end = short_end(parent.source, begin)
     return parent.child(head, begin, end) if end else None
 
@@ -185,7 +185,7 @@ def _child(parent: Node, head: int, begin: int) -> Incremental[Node]:
     """Return the child whose value is at `begin`, and which is no `_short_child`."""
     is_string = parent.source[begin] == QUOTE
     cursor = Cursor(parent.source, begin if is_string else begin + 1, parent.outline)
-    yield from cursor.seek(parent.end, 1 if is_string else UNCOUNTED, 2 * SHORT_BYTES)
+    yield from cursor.seek(parent.end, 1 if is_string else UNCOUNTED)
     return parent.child(head, begin, cursor.at if is_string else cursor.at + 1)
 
 
@@ -242,7 +242,7 @@ def offset_of(array: Node, index: int) -> Incremental[int]:
     if not index:
         return array.begin + 1 if array.has_children else array.end
     cursor = Cursor(array.source, array.begin + 1, array.outline)
-    yield from cursor.seek(array.end, index, SHORT_BYTES)
+    yield from cursor.seek(array.end, index)
     return cursor.at + 1
 
 
@@ -281,6 +281,6 @@ def member_of(parent: Node, label: bytes, budget: Budget) -> Incremental[Node | 
             return _short_child(parent, head, begin) or (yield from _child(parent, head, begin))
         budget.spend(_FALSE_HIT_STEPS)
         yield _CHILD_COST
-        yield from cursor.seek(parent.end, 1, SHORT_BYTES)
+        yield from cursor.seek(parent.end, 1)
         at = cursor.at + 1
     return None

@@ -29,7 +29,6 @@ from rafter_kv.data.json.scanning import ALL, OPEN_ARRAY, QUOTE, UNCOUNTED, Curs
 from rafter_kv.results import CommandError
 
 _WINDOW_BYTES: Final = 16 << 10
-_CHILD_BYTES: Final = 128
 _LABEL_BYTES_MAX: Final = 64 << 10
 """No path can spell a longer one."""
 _OPENERS: Final = {ARRAY: OPEN_ARRAY, STRING: QUOTE}
@@ -84,7 +83,7 @@ def _run_end(parent: Node, at: int) -> Incremental[int]:
     """Return the end of about a window of children from `at` on; `at` if the first is too long."""
     cursor, stop = Cursor(parent.source, at), min(at + _WINDOW_BYTES, parent.end - 1)
     yield from cursor.seek(stop, UNCOUNTED)
-    if (yield from cursor.seek(min(stop + _WINDOW_BYTES, parent.end), 1, _CHILD_BYTES)):
+    if (yield from cursor.seek(min(stop + _WINDOW_BYTES, parent.end), 1)):
         return cursor.at
     counter, cursor = Cursor(parent.source, at), Cursor(parent.source, at)
     yield from counter.seek(stop, ALL)

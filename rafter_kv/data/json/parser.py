@@ -145,7 +145,7 @@ class Parser:
         cursor = Cursor(text, at)
         if not (yield from cursor.seek(min(at + WINDOW_BYTES, stop), ALL)):
             commas = cursor.commas
-            if not (yield from cursor.seek(stop, commas + 1, 256)):
+            if not (yield from cursor.seek(stop, commas + 1)):
                 if not commas:
                     return False
                 cursor = Cursor(text, at)

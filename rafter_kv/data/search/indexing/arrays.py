@@ -7,16 +7,13 @@ from __future__ import annotations
 
 import math
 from array import array
-from bisect import bisect_left
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias
 
 import numpy as np
 from librt.vecs import vec
 from mypy_extensions import i64, u32
 from numpy.typing import NDArray
 from pyroaring import BitMap
-
-from rafter_kv.compilation import is_compiled
 
 Array: TypeAlias = NDArray[Any]
 
@@ -25,7 +22,6 @@ ELEMENTS_PER_STEP: Final = 256
 CALL_COST: Final = 4
 SPAN: Final = 1 << 16
 """The documents whose numbers are handled between two yields."""
-_IS_COMPILED: Final = is_compiled()
 
 
 def as_array(documents: BitMap) -> Array:
@@ -67,8 +63,6 @@ def common(some: BitMap, others: BitMap) -> BitMap:
 
 def place_of(numbers: vec[u32], number: i64, begin: i64) -> i64:
     """Return the first position from `begin` on at which ascending numbers reach one."""
-    if not _IS_COMPILED:
-        return bisect_left(memoryview(cast("Any", numbers)), number, begin)
     end = len(numbers)
     while begin < end:
         middle = (begin + end) >> 1

@@ -16,9 +16,6 @@ from rafter_kv.results import LongCommand
 from tests.kv.data.json.kit import NAMES, Documents, random_value, text_of
 from tests.support.scale import scaled
 
-BOTH_BUILDS = ["as built", pytest.param("interpreted", marks=pytest.mark.interpreted)]
-"""The interpreter scans in another way than compiled code."""
-
 
 def root_in(documents: Documents) -> Node:
     root = finish(read_root(documents.keyspace, b"k", 1000))
@@ -68,10 +65,9 @@ def any_write(draw: random.Random, value: object) -> tuple[str, ...]:
     ])  # fmt: skip
 
 
-@pytest.mark.parametrize("build", BOTH_BUILDS)
 @pytest.mark.parametrize("seed", range(scaled(1, 40)))
-def test_an_outline_changes_no_reply_match_or_step(seed: int, build: str) -> None:
-    draw = random.Random(f"{seed} {build}")
+def test_an_outline_changes_no_reply_match_or_step(seed: int) -> None:
+    draw = random.Random(seed)
     first, second = ([any_value(draw) for _ in range(50)] for _ in range(2))
     old = Documents(text_of({"list": first, "deep": {"list": second, "a": 1}, "last": 0}))
     for _ in range(40):
