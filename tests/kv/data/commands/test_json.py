@@ -331,6 +331,7 @@ def with_a_large_document(level: int) -> Group:
     return group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     ["DEL k $..*..*..*..x", "SET k $..a..b 2", "MERGE k $..a..b 2", "MSET k $..a..b 2",
@@ -341,6 +342,7 @@ def test_from_level_8_on_a_write_has_few_steps_to_visit_values_again(line: str) 
     assert "needs more than 131072 steps" in str(with_a_large_document(8).run(f"JSON.{line}"))
 
 
+@pytest.mark.slow
 def test_reads_single_passes_and_small_parts_keep_the_steps_of_a_large_document() -> None:
     group = with_a_large_document(8)
     assert group.run("JSON.GET k $..a..b") == b"[1,1]"

@@ -65,6 +65,7 @@ def any_write(draw: random.Random, value: object) -> tuple[str, ...]:
     ])  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 40)))
 def test_an_outline_changes_no_reply_match_or_step(seed: int) -> None:
     draw = random.Random(seed)

@@ -157,6 +157,7 @@ def test_recalling_values_changes_no_match_step_or_error(
         assert outcome(0) == outcome(30) == outcome(10_000), path
 
 
+@pytest.mark.slow
 def test_members_and_elements_are_found_anywhere_in_a_long_text() -> None:
     draw = random.Random(1)
     elements = [random_value(draw, 3) for _ in range(1500)]
