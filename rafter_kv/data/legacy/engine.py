@@ -17,7 +17,6 @@ from rafter_kv.data.commands.scripts import LOW_MEMORY, SOURCE
 from rafter_kv.data.legacy.long_run import LongRun
 from rafter_kv.data.legacy.redis_library import RedisLibrary, ScriptContext
 from rafter_kv.data.legacy.sandbox import Interpreter, Program
-from rafter_kv.data.legacy.script_reach import learn
 from rafter_kv.data.lua_runtime.functions import Functions, LibraryLoader, is_flush_mode
 from rafter_kv.data.lua_runtime.program import SOURCE_BYTES_MAX, CompileError, Function
 from rafter_kv.data.lua_runtime.sources import Script, read_script
@@ -192,7 +191,6 @@ class ScriptEngine(ScriptHost):
             self._by_name.clear()
             self._flags.clear()
         self._by_source[source] = self._by_name[program.name] = program
-        learn(name, source)
         if script.flags is not None:
             self._flags[program.name] = script.flags
         return program

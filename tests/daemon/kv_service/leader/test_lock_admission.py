@@ -6,7 +6,6 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.data.legacy import script_reach
 from rafter_kv.data.machine.batch_rules import REFUSED
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import HELD, TOGETHER, TOO_LATE, TRY_AGAIN, decode_unit
@@ -177,14 +176,12 @@ def test_a_new_leader_learns_that_all_keys_are_held_whose_names_were_told() -> N
     assert not later.admit(leader.request("GET b"), 0)
 
 
-def test_a_new_leader_may_not_know_a_script_by_which_keys_are_held() -> None:
-    """Then it takes all keys for held, those of other transactions too."""
+def test_a_stored_hold_with_a_script_holds_all_keys() -> None:
+    """Also those of other transactions, which the leader of level 1 had admitted beside it."""
     leader = Leader()
-    script_reach.learn(b"ab", b"return 1")
     leader.apply(*leader.admit("HOLD 7 2 0 0,SET a 1"))
-    leader.apply(*leader.admit("HOLD 8 2 0 0,EVALSHA ab 1 b"))
-    leader.apply(*leader.admit("HOLD 9 2 0 0,SET c 1"))
-    script_reach._known.clear()
+    leader.apply(leader.request("HOLD 8 2 0 0,EVALSHA ab 1 b"))
+    leader.apply(leader.request("HOLD 9 2 0 0,SET c 1"))
     later = LockedKeys(leader.machine)
     later.begin()
     waiting = [leader.request("GET a"), leader.request("GET d")]
