@@ -3,7 +3,7 @@
 The cluster map has the level in force. It rises once all nodes support the next one, so no node
 receives what it cannot apply. Commands declare their level in `CommandSpec`.
 
-A level below 8 has a name here only while a command declares it, or stored data depends on it.
+A level up to 8 has a name here only while a command declares it, or stored data depends on it.
 """
 
 from typing import Final
@@ -12,8 +12,8 @@ FEATURE_LEVEL: Final = 8
 """The highest level that this version supports."""
 RELEASED_LEVEL: Final = 8
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""
-FEATURE_LEVEL_MIN: Final = 7
-"""The lowest level at which a node serves. It first raises that of older data."""
+FEATURE_LEVEL_MIN: Final = 8
+"""The lowest level of a peer, and the lowest at which a node serves. It raises that of old data."""
 
 COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
 LAYOUT_LEVEL: Final = 1  # membership changes
@@ -57,11 +57,7 @@ FINALIZE_LEVEL: Final = 7  # ACL rules may name RAFTER.FINALIZE, which itself ru
 CLOCK_OFFSET_LEVEL: Final = 8  # entries say how far the group's time is from the wall clock
 LOADING_LEVEL: Final = 8  # an unfinished restore keeps other clients out
 FEED_UNREAD_LEVEL: Final = 8  # NOEVICT keeps unread entries beyond the default MAXLEN
-STOP_WORDS_LEVEL: Final = 8  # a field clause of only stop words restricts the result
 JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplies its visits
-STANDALONE_LEVEL: Final = 8  # a new cluster announces `standalone`, if its founders support that
-LOGGED_READS_LEVEL: Final = 8  # a batch may log the reads that precede writes
-GAPS_LEVEL: Final = 8  # shards report lost Pub/Sub messages, if both nodes support it
 LIMIT_TEXTS_LEVEL: Final = 8  # errors name the limits that Redis does not have
 GUESTS_LEVEL: Final = 8  # nodes accept gateways
 LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX

@@ -41,8 +41,8 @@ Row = dict[bytes, int | bytes]
 class Publication(MapRecord, frozen=True, tag="map"):
     """The part of the map that shards need. Shard 0 sends it to its node's other shards.
 
-    Shard 0 also sends them to shard 0 of each node that connects. `to_wire` gives the form to send.
-    `sharding` is always committed, even while the rest is not.
+    Shard 0 also sends them to shard 0 of each node that connects. `sharding` is always committed,
+    even while the rest is not.
     """
 
     version: Uint64
@@ -53,14 +53,6 @@ class Publication(MapRecord, frozen=True, tag="map"):
     layout: LayoutRecord = LayoutRecord()
     sharding: Sharding = NEVER_RESHARDED
     settings: Settings = NO_SETTINGS
-
-    def to_wire(self) -> object:
-        """Return the item to post, without trailing defaults: 0.8.0 refuses a level of 0."""
-        later = [self.feature_level, self.layout, self.sharding, self.settings]
-        defaults = [0, LayoutRecord(), NEVER_RESHARDED, NO_SETTINGS]
-        while later and later[-1] == defaults.pop():
-            later.pop()
-        return ["map", self.version, self.nodes, self.replacements, *later]
 
 
 class ReplaceRequest(MapRecord, frozen=True, tag="replace"):

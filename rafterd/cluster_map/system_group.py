@@ -11,11 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from msgspec.structs import replace
 
 from rafter_core import Entry, EntryKind
-from rafter_core.features import (
-    FEATURE_LEVEL,
-    FEATURE_LEVEL_MIN,
-    STANDALONE_LEVEL,
-)
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
 from rafter_kv.replica_placement.quorum_risks import listed
@@ -256,9 +252,7 @@ class SystemGroup(ReplicaListener):
         if 2 * len(hellos) <= len(voters):
             return []
         records = (record_from_hello(hello, state.nodes[node]) for node, hello in hellos.items())
-        has_new_defaults = all(hello.feature_level >= STANDALONE_LEVEL for hello in hellos.values())
-        marks = [MARK_AS_NEW] if has_new_defaults else []
-        return [RaiseLevel(level), *marks, *map(UpdateNode, records)]
+        return [RaiseLevel(level), MARK_AS_NEW, *map(UpdateNode, records)]
 
     def _next_change(self, state: MapState) -> Command | None:
         """Return the next command that brings the map in line with the configuration and hellos."""

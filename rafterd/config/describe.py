@@ -29,8 +29,7 @@ LEFT_UNSET: Final = frozenset(
 )
 """Settings that generated files have only as comments, since stating the default would change it.
 
-It follows other settings, or others follow whether it is set. Version 0.8 refuses the default of
-`announce_mode`.
+It follows other settings, or others follow whether it is set.
 """
 
 

@@ -33,7 +33,6 @@ from rafterd.multiraft.declarations import (
     Redis,
     Seconds,
     Section,
-    Since,
     Variable,
 )
 from rafterd.multiraft.placement import group_members
@@ -170,7 +169,7 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     listen: Annotated[str, ADDRESS, Flag("--client-listen", "HOST:PORT")] = "127.0.0.1:7379"
     """Listen address for clients. Shard i also listens on port + 1 + i, for cluster clients.
     Clients that are not on loopback need a password or a certificate, unless `insecure` is set."""
-    plaintext: Annotated[bool, Since(8)] = False
+    plaintext: bool = False
     """Allow a non-loopback listener without TLS. Remote clients still need a password, which then
     crosses the network unencrypted, as their data does."""
     insecure: Annotated[bool, Flag("--insecure")] = False
@@ -378,11 +377,11 @@ class ShardingSection(Section, frozen=True):
 class GatewaySection(Section, frozen=True):
     """Only for `rafterd gateway`."""
 
-    endpoints: Annotated[_Addresses, Since(8)] = []  # noqa: RUF012 - copied
+    endpoints: _Addresses = []  # noqa: RUF012 - copied
     """Client addresses of nodes, at which the gateway finds its cluster. Set by `--endpoints`."""
-    linger_seconds: Annotated[float, Meta(ge=0, le=3600), Since(8)] = 20.0
+    linger_seconds: Annotated[float, Meta(ge=0, le=3600)] = 20.0
     """After SIGTERM, serve until all clients have gone, but at most this long."""
-    tcp: Annotated[bool, Since(8)] = True
+    tcp: bool = True
     """Listen on `client.listen`. Without it, clients use `client.unixsocket`."""
 
 

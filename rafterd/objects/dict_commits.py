@@ -18,7 +18,7 @@ from rafterd.objects.deadlines import Name, Seconds
 from rafterd.objects.dict_state import PAGE_BYTES_MAX, DictState, Entry, Event, Position
 from rafterd.objects.errors import HistoryLost, InvalidArgument
 from rafterd.objects.log_time import now
-from rafterd.objects.methods import command, new_in_release, query, timer
+from rafterd.objects.methods import command, query, timer
 from rafterd.objects.ordered import Ordered
 from rafterd.objects.shapes import Value
 
@@ -152,7 +152,6 @@ class DictState2(DictState):
         return Outcome()
 
     @command
-    @new_in_release
     def skip_to(self, revision: int) -> None:
         """Continue at a later revision, without a history, as if it had written all keys."""
         if revision > self.last_revision:

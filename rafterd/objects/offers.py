@@ -26,7 +26,7 @@ class Details(msgspec.Struct):
     harmless: list[str]
     is_verified: bool
     ignores_results: bool
-    """A leader with 0.8.0 plans these two `Rules` only if all members offer them."""
+    """Nothing reads these two, but a leader with 0.9.0 refuses an offer without them."""
     held_level: int = 0
     """The feature level at which its node holds groups, or 0."""
 

@@ -13,7 +13,6 @@ and is not older than the confirmation.
 | A leader is gone, and may not have published the messages of its entries | `unheard.py` |
 | A guest has no link to the publisher's shard | `absence.py` |
 | A relay cannot pass a message on to a guest | `relay.py` |
-| A broken link returns, to a node whose version tells no gaps | `Gaps.link_changed` |
 
 The death of a node is no gap in itself. That is why subscribers have no leases like those of
 `caches.py`: a lease ends at every failover, which costs a cache only its content.
@@ -74,7 +73,6 @@ class Gaps:
         self._unchecked = Missed()  # against the subscriptions of this shard
         self._is_checking = False
         self._lost_seconds: dict[int, float] = {}  # by node: when a link with it last broke
-        self._lost_old: set[Peer] = set()
 
     def skip(self, channel: bytes) -> None:
         """Record a message that the `unreached` nodes do not get."""
@@ -136,13 +134,6 @@ class Gaps:
             self.requests.link_lost(peer)
             if node not in self._peers.guests:
                 self._lost_seconds[node] = self._now_seconds()
-        if self._peers.tells_gaps(node):
-            self._lost_old.discard(peer)  # with another version, it has only been restarted
-        elif not is_up:
-            self._lost_old.add(peer)
-        elif peer in self._lost_old:
-            self._lost_old.remove(peer)
-            self._report_here(Missed(prefixes={b"": self._now_seconds()}))
 
     def flush(self) -> None:
         """Tell the shards that are within reach."""
@@ -162,8 +153,6 @@ class Gaps:
     def _is_needed(self, route: _Route) -> bool:
         (told, _), node = route
         nodes = [self._node, *self._peers.other_nodes()]
-        if not all(map(self._peers.tells_gaps, (told, node))):
-            return False
         if told == node:
             return node in nodes or node in self._peers.guests
         # A node that is out of reach will have forgotten a guest by the time that it returns.

@@ -10,6 +10,7 @@ import msgspec
 from rafter_core.entries import EntryKind
 from rafter_core.features import (
     FEATURE_LEVEL,
+    FEATURE_LEVEL_MIN,
     LAYOUT_LEVEL,
     MIGRATIONS_LEVEL,
     SETTINGS_LEVEL,
@@ -112,7 +113,7 @@ class AloneMap:
         if not state.groups:  # the map was lost, and with it the level of what is in other logs
             self._add(create_map_command(config))
             # In the spare map of an earlier version, the level may be outdated.
-            self._add(RaiseLevel(max(spare_level or FEATURE_LEVEL, FEATURE_LEVEL - 1)))
+            self._add(RaiseLevel(max(spare_level or FEATURE_LEVEL, FEATURE_LEVEL_MIN)))
         elif spare_level > state.feature_level:
             self._add(RaiseLevel(spare_level))
         lost = {node: self._incarnation(node) or draw() for node in self.state.nodes}

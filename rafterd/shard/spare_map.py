@@ -71,7 +71,7 @@ class SpareMap:
             self._writing = self._loop.run_in_executor(None, self._store, publication)
 
     def _store(self, publication: Publication) -> None:
-        body, path = msgspec.msgpack.encode(publication.to_wire()), self._path
+        body, path = msgspec.msgpack.encode(publication), self._path
         try:
             replace_file(self._files, path, path.with_suffix(".tmp"), xxh3_64_digest(body) + body)
         except OSError as error:

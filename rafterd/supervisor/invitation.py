@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from rafter_core.features import GUESTS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
@@ -29,10 +28,6 @@ RETRY_SECONDS: Final = 0.25
 _DENIALS: Final = ("NOAUTH", "WRONGPASS", "NOPERM", "DENIED")
 _DENIED: Final = (
     "set RAFTERCLI_USER and RAFTERCLI_PASSWORD to those of a user with +rafter.node|gateway"
-)
-_TOO_OLD: Final = (
-    f"gateways need feature level {GUESTS_LEVEL}: upgrade all nodes, and run "
-    "`rafter-cli upgrade finalize` if the level is held"
 )
 
 
@@ -66,7 +61,7 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
                 return answer
             code = answer.code if isinstance(answer, ServerError) else type(answer).__name__
             (denying.add if code in _DENIALS else denying.discard)(endpoint)
-            reason = f"{answer}; {_advice(answer)}" if _advice(answer) else str(answer)
+            reason = f"{answer}; {_DENIED}" if code in _DENIALS else str(answer)
             if len(denying) == len(clients):
                 raise JoinError(f"{endpoint}: {reason}")
             log.report(endpoint, code, LogEvent("gateway waits", endpoint=endpoint, reason=reason))
@@ -111,11 +106,3 @@ def _ask(client: Client) -> Invitation | Exception:
         return parse_invitation(reply)
     except (RafterError, OSError, ValueError, msgspec.MsgspecError) as error:
         return error
-
-
-def _advice(error: Exception) -> str:
-    if not isinstance(error, ServerError):
-        return ""
-    if error.code in _DENIALS:
-        return _DENIED
-    return _TOO_OLD if "feature level" in str(error) or "unknown subcommand" in str(error) else ""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import fcntl
 import io
+import shutil
 import subprocess
 import tarfile
 from pathlib import Path
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from tests.cluster.kit import Cluster, Node
 from tests.support.tar_files import extract
 
@@ -23,6 +25,7 @@ RELEASES = {
     5: "4fe62ca8ffbc464d27ac93be45e6be72ced7c783",
     6: "87975bddfd72e474323c5b52efd4a9ce8e136e32",
     7: "de55472807af65c4d3716ca96e1909c9baeda364",
+    8: "e14faff098373332dd73adb003014c9e2b75abe4",
 }
 LEVEL_0_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
 LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
@@ -41,6 +44,15 @@ def packages_of(commit: str, directory: Path) -> Path:
         )
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         extract(files, directory)
+    return directory
+
+
+def next_release(directory: Path) -> Path:
+    """Copy the present packages with one more feature level, and return their directory."""
+    for name in OLD_PACKAGES:
+        shutil.copytree(ROOT / name, directory / name, ignore=shutil.ignore_patterns("*.so"))
+    with (directory / "rafter_core" / "features.py").open("a") as file:
+        file.write(f"FEATURE_LEVEL = {FEATURE_LEVEL + 1}\n")
     return directory
 
 

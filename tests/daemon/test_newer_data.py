@@ -15,7 +15,6 @@ from rafter_core.sessions.batch import PayloadError, unpack_payload
 from rafter_storage.errors import StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd import GroupFailed, Node
-from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import (
     MapState,
     RaiseLevel,
@@ -63,7 +62,7 @@ def test_malformed_data_is_not_taken_for_newer(
 
 
 def test_a_spare_map_of_a_higher_level_is_not_taken_for_damaged(tmp_path: Path) -> None:
-    body = msgpack.packb(Publication(1, [], feature_level=HIGHER).to_wire())
+    body = msgpack.packb(["map", 1, [], [], HIGHER])
     (tmp_path / "map").write_bytes(xxh3_64_digest(body) + body)
     with pytest.raises(DecodeError, match=LEVELS) as caught:
         load_spare(tmp_path, REAL_FILE_SYSTEM)

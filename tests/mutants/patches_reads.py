@@ -240,16 +240,16 @@ MUTANTS = (
         Script((ROUTER + "test_tickets_of_two_processes_do_not_collide",)),
     ),
     Mutant(
-        "overtaken-read-repeated",
-        "a read is answered by a repetition after a later command has been answered",
+        "write-passes-read",
+        "a write leaves behind a read of its connection, which is then repeated too late",
         (
             Change(
-                "rafterd.multiraft.routing.router:Router._finish",
-                "poison_overtaken(route.outstanding, outbound)",
-                "pass",
+                "rafterd.kv_service.router.kv_router:KvRouter._ready_count",
+                "write_must_wait(route)",
+                "False",
             ),
         ),
-        Script((AGAIN + "test_a_read_is_not_repeated_behind_a_write_that_was_answered",)),
+        Script((AGAIN + "test_a_write_waits_for_the_read_of_its_connection_in_an_earlier_batch",)),
     ),
     Mutant(
         "taken-back-attempt-counts",

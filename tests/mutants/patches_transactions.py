@@ -194,8 +194,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.router.detours:_is_divisible",
-                "return False",
-                "pass",
+                "each.unresolved <= waiting_attempts",
+                "True",
             ),
         ),
         Script(

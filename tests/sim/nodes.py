@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from rafter_core.errors import InvariantError
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafter_storage.identity import Identity
@@ -74,7 +75,7 @@ class SimNode:
         """Whether bits have rotted here: some of its groups may be out of service."""
         self.is_lost = False
         """Whether it has lost its disk, and may not have its place in all groups again."""
-        self.is_old = plan.starts_old
+        self.is_old = plan.starts_old and FEATURE_LEVEL_MIN < FEATURE_LEVEL
         """Whether it offers only the feature level of the last release."""
         self.incarnation = 0
         """What others know it by, 0 before the first start with the disk that it has."""

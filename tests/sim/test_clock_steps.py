@@ -9,7 +9,7 @@ import pytest
 from rafterd.counters import Counter
 from tests.sim.idle import kill, leaders
 from tests.sim.nodes import newest_map
-from tests.sim.scripted import ask, bring_back, hold_at, let_pass, scripted
+from tests.sim.scripted import ask, bring_back, let_pass, scripted
 
 HOUR, DAY = 3600.0, 86400.0
 LIFE = 1800
@@ -97,17 +97,6 @@ def test_clocks_that_are_corrected_while_all_nodes_are_down_end_no_lock():
         kill(cluster, cluster.nodes[1])
         step(cluster, DAY)
         bring_back(cluster.nodes[1])
-        lock.check()
-
-
-def test_a_failover_after_a_step_ends_no_lock_while_the_level_is_held(monkeypatch):
-    hold_at(monkeypatch, 7)
-    with scripted(settings={"cluster.hold_upgrade": True}) as cluster:
-        lock = Lock(cluster)
-        step(cluster, HOUR)
-        let_pass(cluster, BELIEVED)
-        assert "-" in ask_any(cluster, "XADD events * a 1")[0]
-        fail_over(cluster)
         lock.check()
 
 

@@ -7,9 +7,8 @@ import pytest
 from rafter_kv.data.machine import machine
 from rafter_kv.data.machine.logged_reads import READ_NOT_KEPT
 from rafterd.counters import Counter
-from rafterd.kv_service.router_errors import READ_LOST
 from tests.sim.idle import kill, leaders
-from tests.sim.scripted import ask, hold_at, let_pass, scripted, send
+from tests.sim.scripted import ask, let_pass, scripted, send
 from tests.sim.simulation import Cluster
 from tests.sim.survivors import FAULTS, KINDS, Survivors, strike
 from tests.support.scale import scaled
@@ -77,12 +76,6 @@ def test_replies_beyond_the_limits_of_a_session_fail_only_if_they_are_lost(
         fill(cluster)
         replies = lose_reply(cluster, ["LLEN list", read, "DEL list"])
         assert replies == [["6000", READ_NOT_KEPT[1:], "1"]]
-
-
-def test_no_read_is_logged_while_the_cluster_may_go_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    hold_at(monkeypatch, 7)
-    with scripted(settings={"cluster.hold_upgrade": True}) as cluster:
-        assert lose_reply(cluster, ["GET key", "INCR key"]) == [[READ_LOST[1:], "1"]]
 
 
 def test_alternating_reads_and_writes_share_an_entry_and_count_as_what_they_are() -> None:

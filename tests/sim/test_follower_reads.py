@@ -17,7 +17,7 @@ from rafterd.multiraft.routing.batch_forming import NO_WRITES
 from tests.sim.campaign import run_seed
 from tests.sim.checks import FOLLOWER_READS
 from tests.sim.plans import quick_with_transactions
-from tests.sim.scripted import ask, hold_at, scripted, send
+from tests.sim.scripted import ask, scripted, send
 from tests.sim.simulation import Cluster
 
 ABSENT = " ".join(map(str, range(WORDS_MIN)))
@@ -100,14 +100,10 @@ def test_a_lagging_follower_forwards_until_it_has_caught_up(group: Group) -> Non
 
 
 @pytest.mark.parametrize("gap_seconds", [0.005, 0.0], ids=["sent later", "left in the queue"])
-@pytest.mark.parametrize("is_held", [False, True], ids=["newest level", "level 7"])
 def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(
-    monkeypatch: pytest.MonkeyPatch, is_held: bool, gap_seconds: float
+    gap_seconds: float,
 ) -> None:
-    """From level 8, a write waits for every earlier read of its connection."""
-    if is_held:
-        hold_at(monkeypatch, 7)
-    with scripted(settings={"cluster.hold_upgrade": is_held}) as cluster:
+    with scripted() as cluster:
         group = Group(cluster)
         router = cluster.nodes[group.follower].shards[0].services.host.router
         router._batches_outstanding_max = 2

@@ -1,4 +1,4 @@
-"""No node serves, and no data group logs an entry, before the feature level is at least 7."""
+"""No node serves, and no data group logs an entry, before the feature level is at least 8."""
 
 from __future__ import annotations
 
@@ -13,17 +13,18 @@ from rafterd.cluster_map.records import RaiseLevel
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.multiraft.placement import SYSTEM_GROUP
 from rafterd.multiraft.routing.requests import Request
+from rafterd.shard.map import ShardMap
 from tests.sim.scripted import ask, bring_back, hold_at, let_pass, scripted, send
 from tests.sim.simulation import Cluster
 
-OLD_LEVEL = 4
+OLD_LEVEL = FEATURE_LEVEL_MIN - 1
 NO_LEVEL = "CLUSTERDOWN This node waits for the feature level"
 
 
 @contextlib.contextmanager
 def with_old_map(monkeypatch: pytest.MonkeyPatch, keeping: set[int]) -> Iterator[Cluster]:
     """Run a cluster whose map stays at an old level while a node of `keeping` leads it."""
-    propose = SystemGroup._propose
+    propose, ask_for_level = SystemGroup._propose, ShardMap._ask_for_level
 
     def propose_old(system, command, *rest):
         if isinstance(command, RaiseLevel) and system._config.node.id in keeping:
@@ -32,7 +33,12 @@ def with_old_map(monkeypatch: pytest.MonkeyPatch, keeping: set[int]) -> Iterator
             command = RaiseLevel(OLD_LEVEL)
         propose(system, command, *rest)
 
+    def ask_if_new(shard_map):
+        if shard_map._boot.config.node.id not in keeping:
+            ask_for_level(shard_map)
+
     monkeypatch.setattr(SystemGroup, "_propose", propose_old)
+    monkeypatch.setattr(ShardMap, "_ask_for_level", ask_if_new)
     monkeypatch.setattr(Cluster, "_await_start", lambda cluster: let_pass(cluster, 3.0))
     with scripted() as cluster:
         assert cluster._levels() == {OLD_LEVEL}
@@ -77,11 +83,6 @@ def test_a_leader_logs_nothing_before_it_knows_the_level(monkeypatch):
 def test_an_upgraded_node_takes_the_map_from_an_older_leader_that_holds_it(monkeypatch):
     keeping = {1, 2, 3}
     with with_old_map(monkeypatch, keeping) as cluster:
-        for node in cluster.nodes.values():
-            node.kill()
-            node.is_old, node._starts = True, 0
-            node.start()
-        let_pass(cluster, 5.0)
         ((leader, _term),) = cluster._leader(SYSTEM_GROUP)
         upgraded = leader % 3 + 1
         keeping.remove(upgraded)

@@ -1,7 +1,8 @@
-"""What the leaders and coordinators of interactive commits send each other, as in 0.8.0."""
+"""What the leaders and coordinators of interactive commits send each other, as in 0.9.0."""
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL_MIN
 from rafter_kv.data.script_requests import CALL, EXECUTE
 from rafterd.multiraft.routing.reply_sender import ReplySender
 from tests.sim.scripted import ask, hold_at, scripted
@@ -22,7 +23,7 @@ def test_reports_keep_the_form_of_the_last_release(monkeypatch):
                 executions.update((len(header), len(row)) for row in report[2])
         write(sender, request, reply)
 
-    hold_at(monkeypatch, 7)
+    hold_at(monkeypatch, FEATURE_LEVEL_MIN)
     monkeypatch.setattr("tests.sim.nodes.SimNode._buggify", lambda _, at: at == "scripts.relocate")
     with scripted(groups=2, settings={"cluster.hold_upgrade": True}) as cluster:
         monkeypatch.setattr(ReplySender, "write", record)

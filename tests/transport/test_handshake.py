@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_transport import HandshakeError, HandshakeRefusedError, Hello, Refusal
 from rafter_transport.handshake import (
     VERSION_MAX,
@@ -136,13 +137,14 @@ def test_fields_may_be_appended_by_later_versions_only() -> None:
         decode_hello(msgpack.packb(["rafter", 1, *make_hello()[:-1]]))
 
 
-@pytest.mark.parametrize(("version", "count"), [(3, 12), (6, 13), (7, 14)])
+@pytest.mark.parametrize(("version", "count"), [(3, 12), (6, 13), (7, 14), (8, 15)])
 def test_a_node_of_an_old_release_is_told_how_to_upgrade(version: int, count: int) -> None:
-    fields = make_hello(2, version_min=3, version_max=version)[:count]
-    refusal = check(make_hello(1), decode_hello(msgpack.packb(["rafter", 1, *fields])))
+    fields = make_hello(2, version_min=3, version_max=version, feature_level=7)[:count]
+    local = make_hello(1, feature_level=FEATURE_LEVEL)
+    refusal = check(local, decode_hello(msgpack.packb(["rafter", 1, *fields])))
     text = (
-        "node 2 runs rafter 0.6.0 or earlier, which cannot work with node 1: upgrade all nodes to "
-        "0.8.0 first, or stop them all, install the version of node 1, and start them"
+        "node 2 runs rafter 0.8.0 or earlier, which cannot work with node 1: upgrade all nodes to "
+        "0.9.0 first, or stop them all, install the version of node 1, and start them"
     )
     assert refusal == ("version", text)
 

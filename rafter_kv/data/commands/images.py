@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
 RELEASE_OFFSET: Final = -1
 """RAFTER.IMAGEPART with this offset frees the snapshot."""
-PACKED_PREFIX: Final = "packed-"
-"""The name of a backup begins with this, or a node with 0.8.0 writes an older snapshot format."""
 
 command: Final = data_commands(group="server")
 

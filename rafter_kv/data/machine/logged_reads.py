@@ -3,8 +3,8 @@
 If the reply to that batch is lost, the write may have been executed, and the read cannot be
 repeated. So every replica executes it, and the session keeps its result like that of a write.
 
-Routers do so from feature level 8 on. Older logs have reads only in transactions, so replicas need
-not ask for the level of the entry.
+Logs below feature level 8 have reads only in transactions, so replicas need not ask for the level
+of the entry.
 """
 
 from typing import Final

@@ -7,7 +7,6 @@ apply the same commands.
 
 from collections.abc import Sequence
 
-from rafter_core.features import CLOCK_OFFSET_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data.commands.absolute_times import moved_payload, shifted
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -16,14 +15,14 @@ from rafter_kv.data.state.databases import DATABASE_PREFIXES, split_database
 from rafter_kv.results import Result
 
 
-def with_group_times(batch: Batch, ahead_ms: int, level: int) -> Batch:
-    """Return a batch with its absolute times shifted to the group's time, at a feature level.
+def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
+    """Return a batch with its absolute times shifted to the group's time.
 
     Commands stored for participants are unchanged: each group has its own time.
     """
     ends = [at for at, command in enumerate(batch.commands) if command[0] == OTHER]
     end = ends[0] if ends else len(batch.commands)
-    commands = [in_group_time(command, ahead_ms, level) for command in batch.commands[:end]]
+    commands = [in_group_time(command, ahead_ms) for command in batch.commands[:end]]
     commands += batch.commands[end:]
     if all(moved is command for moved, command in zip(commands, batch.commands, strict=True)):
         return batch
@@ -62,17 +61,15 @@ def unit_of_result(command: Sequence[bytes]) -> int:
     return int(plain[0] == TIMING) if spec is None else spec.reply_unit_ms
 
 
-def in_group_time(command: Sequence[bytes], ahead_ms: int, level: int) -> Sequence[bytes]:
+def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
     """Return a command with its wall-clock times converted; the same object if it has none."""
     database, plain = split_database(command)
     if database:
-        moved_plain = in_group_time(plain, ahead_ms, level)
+        moved_plain = in_group_time(plain, ahead_ms)
         return command if moved_plain is plain else [DATABASE_PREFIXES[database], *moved_plain]
     if command[0] == TIMING:
         return shifted(command, 1, b"PXAT", ahead_ms)
     spec = DATA_COMMANDS.get(command[0])
     if spec is None or spec.shift_times is None:
-        return command
-    if spec.name == b"XADD" and level < CLOCK_OFFSET_LEVEL:
         return command
     return spec.shift_times(command, ahead_ms)

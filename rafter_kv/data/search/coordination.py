@@ -8,10 +8,6 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.features import (
-    FEATURE_LEVEL,
-    STOP_WORDS_LEVEL,
-)
 from rafter_core.slices import Incremental, as_list
 from rafter_kv.data.search.catalog import NO_SUCH_INDEX, UNKNOWN_TO_INFO
 from rafter_kv.data.search.language.request import APPROXIMATE, REVISED, SEEK_STOP_WORDS, Request
@@ -61,8 +57,7 @@ class Groups:
     may_approximate = False
     """Whether a search of an HNSW field may miss a vector."""
 
-    def __init__(self, count: int, has_locks: bool, level: int = FEATURE_LEVEL) -> None:
-        self.level = level
+    def __init__(self, count: int, has_locks: bool) -> None:
         self.count = count
         self.can_resume = not has_locks
         """Whether a long search may run in portions."""
@@ -111,8 +106,7 @@ def _gathering(
     if request is not None:
         command = command.copy()
         command.insert(3, APPROXIMATE if groups.may_approximate else REVISED)
-        if groups.level >= STOP_WORDS_LEVEL:
-            command.insert(4, SEEK_STOP_WORDS)
+        command.insert(4, SEEK_STOP_WORDS)
     step, contexts = ALONE, [b""] * groups.count
     if groups.isolation is not Isolation.ONE_GROUP and name not in (INFO, LIST):
         step = ANSWER

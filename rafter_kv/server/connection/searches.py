@@ -51,7 +51,7 @@ class _Round(Groups):
     def __init__(self, connection: ClientConnection, fiber: Fiber, step: Step) -> None:
         self._connection, self._fiber, self._step = connection, fiber, step
         self._table = connection.groups.table
-        super().__init__(len(self._table.groups), False, connection.front_end.feature_level)
+        super().__init__(len(self._table.groups), False)
         self.may_approximate = not connection.front_end.limits.exact_vector_search
 
     def asking(self, requests: list[list[bytes]]) -> Incremental[list[Result]]:

@@ -88,8 +88,8 @@ def _beyond_grants(user: User, command: Arguments) -> list[bytes]:
 class LockedGroups(Groups):
     """The groups of a transaction, for one command. If its commit `is_shared`, others wait."""
 
-    def __init__(self, count: int, level: int, ask: Ask, is_shared: bool = False) -> None:
-        super().__init__(count, True, level)
+    def __init__(self, count: int, ask: Ask, is_shared: bool = False) -> None:
+        super().__init__(count, True)
         self.can_resume = True
         self.ask, self.is_shared = ask, is_shared
 

@@ -132,8 +132,7 @@ class ClusterData(ScriptData):
             results = self.dispatcher.ask(database, asked)
             return [results.pop(0) if each else None for each in requests]
 
-        level = participants.front_end.feature_level
-        return LockedGroups(len(groups), level, ask, participants.lane.is_shared)
+        return LockedGroups(len(groups), ask, participants.lane.is_shared)
 
     def publish(self, command: list[bytes]) -> None:
         if self.messages is None:

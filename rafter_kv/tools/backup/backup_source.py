@@ -30,7 +30,7 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
-from rafter_kv.data.commands.images import PACKED_PREFIX, RELEASE_OFFSET
+from rafter_kv.data.commands.images import RELEASE_OFFSET
 from rafter_kv.tools.all_groups import (
     check_count,
     execute_together,
@@ -185,7 +185,7 @@ class BackupSource:
 
     def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
-        self._names.insert(0, PACKED_PREFIX + secrets.token_hex(8))
+        self._names.insert(0, secrets.token_hex(8))
         try:
             reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._names[0]]])
         except UnknownOutcome as error:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from hashlib import sha256
 from typing import Final, Self
 
 import msgspec
 
-from rafter_core.features import LOADING_LEVEL
 from rafter_kv.client.client import Client, unexpected_reply
-from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import ServerError
 from rafter_kv.replica_placement.quorum_risks import listed
 from rafter_kv.terminal.printing import complain, printable
@@ -60,10 +57,10 @@ class RestoreGuard:
                 if not keeps_serving or _send(client, MarkRequest("show")):
                     self._mark(client, seconds * (not keeps_serving))
             except ServerError as error:
-                if error.code not in ("ERR", "NOPERM"):
+                if error.code == "NOPERM" and not keeps_serving:
+                    fail(f"{printable(str(error))}. Grant +rafter.node|restore, {_OR_SERVE}")
+                if error.code not in ("ERR", "NOPERM") or not keeps_serving:
                     raise
-                if not keeps_serving:
-                    _go_on_without_level(client, error)
 
     def _mark(self, client: Client, seconds: float) -> None:
         """Set the mark, and wait for all nodes unless `seconds` is 0."""
@@ -99,23 +96,6 @@ def abandon_restore(connect: Callable[[int], Client], *, flushes: bool) -> None:
         _send(client, MarkRequest("abandon"))
     rest = "all keys were deleted" if flushes else "clients now see the keys that it has written"
     complain(f"The restore is abandoned, and {rest}")
-
-
-def _go_on_without_level(client: Client, error: ServerError) -> None:
-    """Warn if the mark was refused because the cluster cannot have one yet; otherwise exit."""
-    level = LOADING_LEVEL
-    with suppress(ServerError):
-        level = number_of(fetch_status(client).others.get("feature_level"))
-    if error.code == "NOPERM" and level >= LOADING_LEVEL:
-        fail(f"{printable(str(error))}. Grant +rafter.node|restore, {_OR_SERVE}")
-    if level >= LOADING_LEVEL and not any(
-        text in error.message for text in ("unknown", "needs feature level")
-    ):
-        raise error
-    complain(
-        "Warning: keep clients away until the restore has finished; the cluster does that only "
-        f"from feature level {LOADING_LEVEL}"
-    )
 
 
 def _send(client: Client, request: MarkRequest) -> object:

@@ -228,7 +228,7 @@ class _Sender:
                 for command, reply in zip(commands, client.call_many(commands), strict=True):
                     count = len(command) // WORDS_PER_KEY
                     results += reply if isinstance(reply, list) else [None] * count
-                    # Such as for a lower feature level, or a user without the permission.
+                    # Such as for a user without the permission.
                     if isinstance(reply, ServerError) and reply.code not in ("BUSY", "OOM"):
                         self._may_load = False
         return results or [None] * len(keys)

@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from rafter_core.features import CLOCK_OFFSET_LEVEL
 from rafter_core.sessions.batch import with_trailer
 from rafter_kv.data.machine.machine import KeyValueMachine
 from rafter_kv.data.machine.steps import Unit, is_unit, keys_of
@@ -91,7 +90,7 @@ class EntryRules:
         time, bytes_max = self._time, self._machine.value_bytes_max
         if bytes_max <= STRING_BYTES_DEFAULT:
             bytes_max = 0
-        if (time.ahead_ms or time.jump_ms) and level >= CLOCK_OFFSET_LEVEL:
+        if time.ahead_ms or time.jump_ms:
             trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms)
         elif bytes_max:
             trailer += (resumed, bytes_max)

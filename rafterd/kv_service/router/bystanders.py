@@ -143,7 +143,7 @@ def _answer_batch(outbound: KvBatch, sources: set[object]) -> int:
 
 def _result_so_far(outbound: KvBatch, at: int, slot: Replies, is_write: bool) -> object:
     """Return the result of a command if all its pages have arrived, and otherwise an error."""
-    if at < len(outbound.results) and at not in outbound.poisoned:
+    if at < len(outbound.results):
         result = outbound.results[at]
         if not isinstance(result, PagedArray):
             if result != MOVED:

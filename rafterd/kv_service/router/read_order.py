@@ -7,7 +7,7 @@ that the session does not keep:
 - A read that precedes a write in its batch is logged too: see `logged_reads.py`.
 - A write waits for the reply to a read that cannot be logged, or that is in an earlier batch.
 
-Below feature level 8 no read can be logged, and it fails instead: see `poison_reads`.
+Lanes need neither rule: a transaction waits for each call whose result it uses before it writes.
 """
 
 from rafter_kv.data.machine.logged_reads import LOGGED_READS

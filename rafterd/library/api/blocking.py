@@ -105,9 +105,8 @@ class BlockingGroup(_Caller):
         return self._call(SnapshotInfo, "snapshot", timeout=timeout)
 
     def export(self, path: Path, *, stale: bool = False, timeout: float = 60.0) -> SnapshotInfo:
-        options = {"stale": True} if stale else {}  # a node with 0.8.0 refuses the argument
         target = str(Path(path).absolute())
-        return self._call(SnapshotInfo, "export", path=target, timeout=timeout, **options)
+        return self._call(SnapshotInfo, "export", path=target, stale=stale, timeout=timeout)
 
     def check(self, *, timeout: float = 60.0) -> Comparison:
         return self._call(Comparison, "check", timeout=timeout)

@@ -30,7 +30,7 @@ differs at every check."""
 SNAPSHOTS: Final = 2
 """After so many, the log lacks its beginning, so a new replica gets the last one."""
 ANSWER_SECONDS: Final = 5.0
-"""How long a leader waits for a follower to stop its replica. Some cannot, or run 0.8.0."""
+"""How long a leader waits for a follower to stop its replica. Some cannot."""
 
 
 class Repairs:

@@ -49,7 +49,7 @@ class StoredGroup(NamedTuple):
 
 
 def held_notice(nodes: list[int]) -> str:
-    """Return the end of a warning. Clients with 0.8.0 would refuse a status with another field."""
+    """Return the end of a warning. Clients with 0.9.0 would refuse a status with another field."""
     names = ", ".join(f"node {node}" for node in nodes)
     return names and f"{_HELD}: to finalize it, restart {names} without hold_upgrade"
 

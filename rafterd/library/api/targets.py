@@ -85,12 +85,6 @@ class Targets:
 
     def is_meant(self, request: Request) -> bool:
         """Tell whether a peer's request is for the group that has its number here."""
-        group = request.batch.group
-        identity = self.identities.get(group)
-        if identity is None or request.origin is None:
-            return False
-        if request.epoch:
-            return request.epoch == identity.stamp
-        # With 0.8.0, the first replicas of `open_group` send no stamp.
-        record = self._gossip.record_of(request.origin[0], group)
-        return not identity.token and record is not None and record.identity == identity
+        identity = self.identities.get(request.batch.group)
+        is_of_peer = request.origin is not None
+        return is_of_peer and identity is not None and request.epoch == identity.stamp

@@ -56,7 +56,6 @@ _FULL_AT = _SHARD_FIELDS.index("disk_full")
 _SPACE_AT = len(_SHARD_FIELDS)
 """Where the row of a shard has the fields of `Space`."""
 _LAST_FIELDS = ("busy_percent", "queue_ms", "saturated", "clock_error_ms", "spanning_keys")
-"""Release 0.8.0 does not report the last two."""
 _LAST_AT = _SPACE_AT + len(Space._fields)
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")

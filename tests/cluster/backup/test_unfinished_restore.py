@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_core.features import LOADING_LEVEL
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from rafter_kv.data.state.databases import Databases
@@ -176,20 +175,3 @@ def test_the_mark_needs_all_nodes_and_outlasts_their_crashes(tmp_path: Path) -> 
         assert done.returncode == 0, done.stderr
         with closing(connect(cluster[2].client_port)) as client:
             assert client.dbsize() == KEYS
-
-
-def test_a_cluster_that_holds_its_level_is_restored_without_the_mark(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, 1, groups=1)
-    try:
-        cluster[1].start({"RAFTERD_HOLD_UPGRADE": "true"})
-        cluster[1].wait_ready()
-        wait_for(lambda: cluster[1].has_all_commands(LOADING_LEVEL - 1), "it has its level")
-        done = cli(cluster, "restore", write_backup(tmp_path / "backup"))
-        assert (done.returncode, b"keep clients away" in done.stderr) == (0, True)
-        with closing(connect(cluster[1].client_port)) as client:
-            assert client.dbsize() == KEYS
-            # The previous version would disable such a user.
-            with pytest.raises(redis.ResponseError, match=f"feature level {LOADING_LEVEL}"):
-                client.execute_command("ACL", "SETUSER", "restorer", "+rafter.node|restore")
-    finally:
-        cluster.stop()

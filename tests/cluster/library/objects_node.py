@@ -46,7 +46,7 @@ class Booking(Login):
 def exchange_models(group, sender):
     """Write models, and check that those of all workers arrive as they were."""
     kinds = [(Login, {}), (Booking, {"seats": 3})]
-    for cls, more in kinds if os.environ["FIRST_LEVEL"] == "7" else kinds[:1]:
+    for cls, more in kinds if int(os.environ["FIRST_LEVEL"]) >= 7 else kinds[:1]:
         login, logins = cls(sender=sender, password="tulip", cents=5, **more), SyncDict(group, cls)
         login._origin = sender
         logins.set(f"{cls.__name__}/{sender}", login)

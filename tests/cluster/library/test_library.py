@@ -183,8 +183,8 @@ def test_data_without_catalogs_or_stamps_serves_after_a_restart_of_all_nodes(
 
 
 @pytest.mark.long
-def test_a_rolling_upgrade_from_0_8_0_keeps_serving(tmp_path: Path) -> None:
-    with running(tmp_path, packages_of(RELEASES[7], tmp_path / "old")) as (programs, _):
+def test_a_rolling_upgrade_from_the_last_release_keeps_serving(tmp_path: Path) -> None:
+    with running(tmp_path, packages_of(RELEASES[max(RELEASES)], tmp_path / "old")) as (programs, _):
         totals = [program.ask("1") for program in programs]
         for upgraded in programs:
             upgraded.stop()

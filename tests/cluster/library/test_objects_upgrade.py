@@ -1,4 +1,4 @@
-"""Replicated objects are upgraded from 0.8.0 node by node, and from earlier releases at once."""
+"""Replicated objects are upgraded from 0.9.0 node by node, and from earlier releases at once."""
 
 import contextlib
 import json
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from rafterd import GroupError, NodeClient
-from rafterd.objects import DictState2, LocksState, SyncDict, SyncQueue, Unsupported, proxy
+from rafterd.objects import DictState2, LocksState, SyncDict, SyncQueue, proxy
 from tests.cluster.library import objects_node
 from tests.cluster.library.objects_node import Ledger
 from tests.cluster.releases import RELEASES, ROOT, packages_of
@@ -109,16 +109,14 @@ def stack():
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_a_held_upgrade_from_0_8_0_is_taken_back_and_then_finalized_under_load(stack, tmp_path):
-    nodes = Nodes(stack, tmp_path, 7)
+def test_a_held_upgrade_from_0_9_0_is_taken_back_and_then_finalized_under_load(stack, tmp_path):
+    nodes = Nodes(stack, tmp_path, 8)
     old, client = nodes.old, nodes.clients[1]
     workers = [nodes.start(old, 1, "old"), nodes.start(ROOT, 2, "new")]
     nodes.check_progress(1)
     for node in 1, 2, 3:
         nodes.restart(ROOT, node, hold_upgrade=True)
     assert all("restart node 1, node 2, node 3" in each.warning for each in client.status())
-    with pytest.raises(Unsupported, match="hold_upgrade"):
-        proxy(DictState2, client.group(2)).skip_to(0)
     for node in 1, 2, 3:
         nodes.restart(old, node, is_killed=node == 2)
         if node == 1:  # it gets the snapshots of this release
@@ -132,14 +130,17 @@ def test_a_held_upgrade_from_0_8_0_is_taken_back_and_then_finalized_under_load(s
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("level", [5, *(pytest.param(n, marks=pytest.mark.long) for n in (4, 6))])
+@pytest.mark.parametrize(
+    "level", [5, *(pytest.param(n, marks=pytest.mark.long) for n in (4, 6, 7))]
+)
 def test_a_majority_serves_the_data_of_an_earlier_release_and_refuses_its_nodes(
     stack, tmp_path, level
 ):
     nodes = Nodes(stack, tmp_path, level)
     done = [result_of(nodes.start(nodes.old, 1, "old"))]
-    with pytest.raises(GroupError, match="upgrade the node"):
-        nodes.clients[1].status()
+    if level < 7:  # from then on, the socket's protocol is the same
+        with pytest.raises(GroupError, match="upgrade the node"):
+            nodes.clients[1].status()
     for node in 1, 2:
         nodes.running[node].communicate()
     log = tmp_path / "log"
@@ -147,8 +148,9 @@ def test_a_majority_serves_the_data_of_an_earlier_release_and_refuses_its_nodes(
         nodes.running |= {node: nodes.start(ROOT, node, stderr=file) for node in (1, 2)}
     worker = nodes.start(ROOT, 2, "new")
     nodes.check_progress(1, members=(1, 2))
-    wait_for(lambda: "0.8.0" in log.read_text(), "the log says how to upgrade node 3", 90)
-    refused = nodes.start(nodes.old, 1, "refused", stderr=subprocess.PIPE)
-    assert b"restart the client" in refused.communicate()[1]
+    wait_for(lambda: "0.9.0" in log.read_text(), "the log says how to upgrade node 3", 90)
+    if level < 7:
+        refused = nodes.start(nodes.old, 1, "refused", stderr=subprocess.PIPE)
+        assert b"restart the client" in refused.communicate()[1]
     nodes.restart(ROOT, 3)
     nodes.check_finalized([*done, result_of(worker)])

@@ -37,7 +37,7 @@ def test_a_node_that_never_came_can_be_removed(cluster: Cluster) -> None:
     cli_json(cluster, "replicas", "2", "--force")
     cli_json(cluster, "node", "remove", "3")
     wait_for(lambda: cli(cluster, "health").returncode == 0, "two nodes are healthy")
-    wait_for(cluster[1].has_all_commands, "it no longer holds the level back")
+    wait_for(cluster[1].has_all_commands, "it has the newest level")
 
 
 @pytest.mark.long

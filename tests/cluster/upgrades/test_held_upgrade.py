@@ -17,32 +17,37 @@ import redis
 from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafterd.config.describe import to_toml
 from rafterd.config.loading import load_config
+from tests.cluster import growing
 from tests.cluster.backups import Archive, cli, content, fill
-from tests.cluster.growing import join
-from tests.cluster.kit import Cluster, Node
-from tests.cluster.releases import INSTALLED, RELEASES, level_of, packages_of
+from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node
+from tests.cluster.releases import INSTALLED, RELEASES, level_of, next_release, packages_of
 from tests.cluster.resharding import cli_json, reshard
 from tests.cluster.workload import PATIENT, Workload, connect, missing_writes
+from tests.support.ports import free_ports
 from tests.support.waiting import wait_for
 
 HOLD = {"RAFTERD_HOLD_UPGRADE": "true"}
-PREVIOUS = FEATURE_LEVEL - 1
+PREVIOUS = FEATURE_LEVEL_MIN
+NEXT = FEATURE_LEVEL + 1
 ADVICE = "rafter-cli upgrade finalize"
 SECONDS = 120.0
 TAKEN = "rafter_snapshots_taken_total"
 
 
 @contextmanager
-def held(directory: Path, nodes: int, packages: Path | None = None) -> Iterator[Cluster]:
-    """Found a cluster below the newest level: with the variable, or with an older release."""
+def held(
+    directory: Path, nodes: int, packages: Path | None = None, *, is_next: bool = False
+) -> Iterator[Cluster]:
+    """Found a cluster with the last release, or with the variable and this or the next version."""
     extra = PATIENT | {"snapshot": "log_bytes = 200000"}
     cluster = Cluster(directory, nodes, groups=2, shards_of_node={1: 2}, extra=extra)
     try:
         for node in cluster:
-            node.start({} if packages else HOLD, packages)
+            node.start(HOLD if is_next or not packages else {}, packages)
         for node in cluster:
             node.wait_ready(SECONDS)
-        wait_for(lambda: levels(cluster) == {PREVIOUS}, "the cluster has its level")
+        level = FEATURE_LEVEL if is_next else PREVIOUS
+        wait_for(lambda: levels(cluster) == {level}, "the cluster has its level")
         yield cluster
     finally:
         cluster.stop()
@@ -65,7 +70,8 @@ def restart(node: Node, packages: Path | None = None) -> None:
 
 @pytest.mark.quick
 def test_a_held_cluster_says_how_to_finalize_and_then_stays_finalized(tmp_path: Path) -> None:
-    with held(tmp_path, 1) as cluster:
+    new = next_release(tmp_path / "next")
+    with held(tmp_path, 1, new, is_next=True) as cluster:
         node = cluster[1]
         with client_of(node) as client:
             with pytest.raises(redis.ResponseError, match="not allowed from script"):
@@ -74,12 +80,12 @@ def test_a_held_cluster_says_how_to_finalize_and_then_stays_finalized(tmp_path: 
             assert b"no permissions" in client.acl_dryrun("app", "RAFTER.FINALIZE")
         report = cli(cluster, "status")
         assert report.returncode == 0
-        assert f"held at {PREVIOUS} by node 1".encode() in report.stdout
+        assert f"held at {FEATURE_LEVEL} by node 1".encode() in report.stdout
         assert ADVICE.encode() in report.stdout
         assert node.metric("rafter_upgrade_held") == 1
-        assert cli_json(cluster, "upgrade", "finalize") == {"feature_level": FEATURE_LEVEL}
-        restart(node)
-        wait_for(node.has_all_commands, "it stays finalized")
+        assert cli_json(cluster, "upgrade", "finalize") == {"feature_level": NEXT}
+        restart(node, new)
+        wait_for(lambda: levels(cluster) == {NEXT}, "it stays finalized")
         assert cli_json(cluster, "status")["upgrade_held_by"] == []
         assert node.metric("rafter_upgrade_held") == 0
         assert "is ignored" not in node.log()
@@ -88,21 +94,26 @@ def test_a_held_cluster_says_how_to_finalize_and_then_stays_finalized(tmp_path: 
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_nodes_that_are_replaced_or_added_without_the_setting_end_no_hold(tmp_path: Path) -> None:
-    with held(tmp_path, 3) as cluster:
+    new = next_release(tmp_path / "next")
+    with held(tmp_path, 3, new, is_next=True) as cluster:
         cluster[3].kill()
         refusal = b"first upgrade, start or remove node 3"
         wait_for(lambda: refusal in cli(cluster, "upgrade", "finalize").stderr, "it is refused")
         shutil.rmtree(cluster[3].data_directory)
         cli_json(cluster, "node", "replace", "3")
-        cluster[3].start()
+        cluster[3].start(packages=new)
         cluster[3].wait_ready(SECONDS)
-        added = join(cluster, tmp_path)
+        port = free_ports(PORTS_PER_NODE)
+        lines = growing.cli(cluster, "node", "add", growing.peer_of(port))
+        added = cluster.nodes[4] = growing.plain_node(4, tmp_path, port, lines)
+        added.start(packages=new)
+        added.wait_ready(SECONDS)
         wait_for(lambda: added.metric("rafter_upgrade_held") == 1, "the new node knows it")
         wait_for(lambda: cli(cluster, "health").returncode == 0, "all is well", SECONDS)
         assert cli_json(cluster, "status")["upgrade_held_by"] == [1, 2]
-        assert levels(cluster) == {PREVIOUS}
-        cli_json(cluster, "upgrade", "finalize")
         assert levels(cluster) == {FEATURE_LEVEL}
+        cli_json(cluster, "upgrade", "finalize")
+        assert levels(cluster) == {NEXT}
 
 
 @pytest.mark.long
@@ -115,10 +126,15 @@ def test_one_upgraded_node_ends_a_hold_below_the_lowest_level(tmp_path: Path) ->
         for node in cluster:
             node.wait_ready(SECONDS)
         wait_for(lambda: levels(cluster) == {FEATURE_LEVEL_MIN - 1}, "the release holds its level")
+        with client_of(cluster[1]) as client:
+            script = store_all_kinds(client)
+        expected = all_kinds(cluster[1], script)
         restart(cluster[3])
         wait_for(lambda: levels(cluster) == {FEATURE_LEVEL_MIN}, "all nodes have the level")
-        with client_of(cluster[3]) as client:
-            assert client.bf().add("filter", "a")
+        assert all_kinds(cluster[3], script) == expected
+        cli_json(cluster, "check")
+        restart(cluster[3], old)
+        assert all_kinds(cluster[3], script) == expected
     finally:
         cluster.stop()
 
@@ -193,7 +209,8 @@ def test_a_cluster_goes_back_and_forward_again_under_load_and_loses_nothing(tmp_
         archive = Archive(cluster, tmp_path)
         with Workload([node.client_port for node in cluster], 3, rest_seconds=0.1) as load:
             roll(cluster, load, [1, 2])
-            assert b"cannot finalize" in cli(cluster, "upgrade", "finalize").stderr
+            if PREVIOUS < FEATURE_LEVEL:
+                assert b"cannot finalize" in cli(cluster, "upgrade", "finalize").stderr
             roll(cluster, load, [3])
             with client_of(cluster[1]) as client, archive.service():
                 archive.moment(client)

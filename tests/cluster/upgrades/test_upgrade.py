@@ -52,7 +52,9 @@ def hash_set(node: Node) -> object:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [LEVEL_0_COMMIT, RELEASES[6]], ids=["preview", "0.6.0"])
+@pytest.mark.parametrize(
+    "commit", [LEVEL_0_COMMIT, RELEASES[6], RELEASES[7]], ids=["preview", "0.6.0", "0.8.0"]
+)
 def test_a_majority_serves_the_data_of_old_nodes_and_tells_the_last_one_what_to_do(
     tmp_path: Path, commit: str
 ) -> None:
@@ -69,7 +71,7 @@ def test_a_majority_serves_the_data_of_old_nodes_and_tells_the_last_one_what_to_
         for node in first, second:
             assert node.terminate() == 0
         first.start()
-        reason = "node 3 runs rafter 0.6.0 or earlier, which cannot work with node 1: upgrade all"
+        reason = "node 3 runs rafter 0.8.0 or earlier, which cannot work with node 1: upgrade all"
         wait_for(lambda: f'reason="{reason}' in first.log(), "node 1 refuses it")
         wait_for(lambda: f"refused by the peer: {reason}" in last.log(), "node 3 says why")
         assert not first.is_ready()

@@ -49,7 +49,7 @@ def test_a_message_is_the_same_after_encoding_and_decoding(message: Message) -> 
 
 @given(publications)
 def test_a_publication_is_the_same_after_encoding_and_decoding(publication: Publication) -> None:
-    assert message_from_wire(unpack(pack_item(publication.to_wire()))) == publication
+    assert message_from_wire(unpack(pack_item(publication))) == publication
 
 
 @given(
@@ -66,7 +66,7 @@ def test_decoding_a_map_does_not_depend_on_earlier_maps(
             placements = [Placement(group, 5, nodes) for group, nodes in sorted(places.items())]
             layout = LayoutRecord(1, 0, placements, [NodePlan(2, "a")])
             publication = Publication(version, [], [], 1, layout)
-            assert reader.read(unpack(pack_item(publication.to_wire()))) == publication
+            assert reader.read(unpack(pack_item(publication))) == publication
 
 
 def test_a_reader_refuses_an_invalid_placement_and_stays_usable() -> None:
@@ -80,14 +80,15 @@ def test_a_reader_refuses_an_invalid_placement_and_stays_usable() -> None:
                 reader.read(item)
 
 
-def test_a_publication_is_sent_without_trailing_defaults() -> None:
-    assert unpack(pack_item(Publication(3, []).to_wire())) == ["map", 3, [], []]
-    assert unpack(pack_item(Publication(3, [], [], 1).to_wire())) == ["map", 3, [], [], 1]
+def test_a_publication_is_read_without_trailing_defaults() -> None:
+    """So 0.9.0 sends it, and stores it as the spare map."""
+    assert MessageReader().read(["map", 3, [], []]) == Publication(3, [])
+    assert MessageReader().read(["map", 3, [], [], 1]) == Publication(3, [], [], 1)
 
 
 def test_a_layout_is_sent_before_its_level_is_known_to_be_committed() -> None:
     publication = Publication(3, [], layout=LayoutRecord(3, 4))
-    assert MessageReader().read(unpack(pack_item(publication.to_wire()))) == publication
+    assert MessageReader().read(unpack(pack_item(publication))) == publication
 
 
 @pytest.mark.parametrize(

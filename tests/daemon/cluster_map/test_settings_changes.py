@@ -27,7 +27,7 @@ def test_a_change_applies_once_and_only_at_level_two() -> None:
 
 def test_snapshots_and_publications_have_the_settings() -> None:
     assert unpack_image(pack_image(STATE)) == STATE
-    item = msgspec.msgpack.decode(msgspec.msgpack.encode(publication_of(STATE).to_wire()))
+    item = msgspec.msgpack.decode(msgspec.msgpack.encode(publication_of(STATE)))
     assert MessageReader().read(item) == publication_of(STATE)
 
 

@@ -16,13 +16,10 @@ from tests.daemon.cluster_map.kit import after, founded, migrating
 )
 def test_sharding_survives_snapshots_and_publications(state: MapState) -> None:
     assert unpack_image(pack_image(state)) == state
-    item = msgspec.msgpack.decode(msgspec.msgpack.encode(publication_of(state).to_wire()))
+    item = msgspec.msgpack.decode(msgspec.msgpack.encode(publication_of(state)))
     assert MessageReader().read(item) == publication_of(state)
 
 
 def test_a_map_that_was_never_resharded_has_the_fields_of_level_1() -> None:
     state = after(founded(level=1), LabelNode(1, "a"))
     assert len(msgspec.msgpack.decode(pack_image(state))) == 8
-    assert publication_of(state).to_wire() == [
-        "map", state.version, [*state.nodes.values()], [], 1, state.layout.record(),
-    ]  # fmt: skip

@@ -147,6 +147,14 @@ def test_the_leader_creates_the_map_and_records_the_connected_nodes() -> None:
     assert bench.world.taken[-1] == [record_of_node(node).info() for node in (1, 2)]
 
 
+@pytest.fixture
+def lower_floor(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let nodes serve at the level before the newest, as in a release that adds a level."""
+    for module in "rafterd.cluster_map.system_group", "rafter_transport.handshake":
+        monkeypatch.setattr(f"{module}.FEATURE_LEVEL_MIN", FEATURE_LEVEL - 1)
+
+
+@pytest.mark.usefixtures("lower_floor")
 def test_the_level_is_raised_when_every_node_is_connected_and_knows_it() -> None:
     bench = Bench()
     bench.lead()
@@ -155,7 +163,7 @@ def test_the_level_is_raised_when_every_node_is_connected_and_knows_it() -> None
         None,
         hello_of(2),
         hello_of(2, incarnation=9, feature_level=FEATURE_LEVEL),
-        hello_of(2, feature_level=FEATURE_LEVEL_MIN),
+        hello_of(2, feature_level=FEATURE_LEVEL - 1),
     ):
         bench.world.hellos.pop(2, None)
         if hello is not None:
@@ -350,6 +358,7 @@ def test_committed_sharding_is_published_although_a_later_entry_never_commits() 
     assert (publication.version, publication.sharding.mode) == (5, Mode.AUTO)
 
 
+@pytest.mark.usefixtures("lower_floor")
 @pytest.mark.parametrize(
     ("history", "levels", "expected"),
     [
@@ -416,16 +425,23 @@ def finalize(bench: Bench) -> str | None:
     return refusal
 
 
-@pytest.mark.parametrize("level", [1, 6, FEATURE_LEVEL_MIN])
+@pytest.mark.parametrize("level", [1, FEATURE_LEVEL_MIN - 1])
+def test_a_hold_below_the_lowest_level_is_ignored(level: int) -> None:
+    assert held_by_node_2(level).machine.state.feature_level == FEATURE_LEVEL_MIN
+
+
+@pytest.mark.usefixtures("lower_floor")
+@pytest.mark.parametrize("level", [1, 6, FEATURE_LEVEL - 1])
 def test_one_node_holds_the_level_until_the_upgrade_is_finalized(level: int) -> None:
     bench = held_by_node_2(level)
-    assert bench.machine.state.feature_level == FEATURE_LEVEL_MIN, "a lower hold is ignored"
+    assert bench.machine.state.feature_level == FEATURE_LEVEL - 1, "a lower hold is ignored"
     assert finalize(bench) is None
     assert bench.machine.state.feature_level == FEATURE_LEVEL
     del bench.world.hellos[2]
     assert finalize(bench) is None, "a repetition needs nobody"
 
 
+@pytest.mark.usefixtures("lower_floor")
 @pytest.mark.parametrize(
     "changes",
     [
@@ -443,6 +459,7 @@ def test_no_upgrade_is_finalized_while_a_node_is_down_older_or_wiped(changes: An
     assert bench.machine.state.feature_level == FEATURE_LEVEL - 1
 
 
+@pytest.mark.usefixtures("lower_floor")
 def test_an_older_gateway_holds_the_level_while_it_is_connected() -> None:
     bench = held_by_node_2(FEATURE_LEVEL - 1)
     bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)
@@ -456,6 +473,7 @@ def test_an_older_gateway_holds_the_level_while_it_is_connected() -> None:
     assert bench.machine.state.feature_level == FEATURE_LEVEL
 
 
+@pytest.mark.usefixtures("lower_floor")
 def test_the_level_rises_once_no_node_holds_it() -> None:
     bench = held_by_node_2(FEATURE_LEVEL - 1)
     bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)

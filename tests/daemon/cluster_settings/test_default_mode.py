@@ -3,6 +3,7 @@
 import pytest
 
 from rafterd.cluster_map import system_group
+from rafterd.cluster_map.records import RaiseLevel
 from tests.sim.scripted import ask, bring_back, let_pass, scripted
 from tests.sim.simulation import Cluster
 
@@ -15,7 +16,7 @@ def mode_of(cluster: Cluster, node: int) -> str:
 def mode(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
     """The mode of a new cluster. Founders of an earlier version leave no mark."""
     if request.param == "cluster":
-        monkeypatch.setattr(system_group, "STANDALONE_LEVEL", 1000)
+        monkeypatch.setattr(system_group, "MARK_AS_NEW", RaiseLevel(1))  # which changes nothing
     return str(request.param)
 
 

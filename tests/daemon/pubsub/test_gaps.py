@@ -167,23 +167,6 @@ def test_subscribing_to_a_busy_channel_closes_nothing():
     assert not any(each.is_closed for each in clients)
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-def test_an_interrupted_link_to_the_last_release_is_a_gap_unless_the_node_was_upgraded(is_upgraded):
-    world = World(NODES, old=(1,))
-    subscribe(world, (1, 0))
-    client = subscribe(world, (2, 1))
-    for place in world.shards:
-        publish(world, place)
-    separate(world, 1, 2)
-    publish(world, (2, 0))
-    assert not client.is_closed
-    assert all(item[0] < Item.GAP for at, to, item in world.take_posted() if at[0] != to[0] == 1)
-    if is_upgraded:
-        world.old = ()
-    heal(world)
-    assert client.is_closed != is_upgraded
-
-
 def test_a_cluster_without_subscribers_exchanges_nothing():
     world = World(NODES)
     world.take_posted()

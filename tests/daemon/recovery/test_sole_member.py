@@ -10,7 +10,7 @@ import pytest
 from rafter_core.changer import change_membership
 from rafter_core.conf_change import decode
 from rafter_core.entries import EntryKind
-from rafter_core.features import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 from rafter_core.membership import Membership
 from rafter_core.state_machine import Update
 from rafterd.cluster_map.layout import AddNode, PlaceGroup, SetReplication
@@ -149,7 +149,7 @@ def test_an_earlier_replacement_that_waits_goes_on(tmp_path: Path) -> None:
     assert after.replacements[3] == Replacement(3, INCARNATIONS[3], Phase.LEAVING, [])
 
 
-@pytest.mark.parametrize("level", [FEATURE_LEVEL - 1, FEATURE_LEVEL])
+@pytest.mark.parametrize("level", range(FEATURE_LEVEL_MIN, FEATURE_LEVEL + 1))
 def test_a_recovery_neither_finalizes_an_upgrade_nor_undoes_that(
     tmp_path: Path, level: int
 ) -> None:

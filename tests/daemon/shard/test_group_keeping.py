@@ -36,7 +36,7 @@ def tell(running: RunningServices, version: int, *placements: Placement) -> None
     layout = LayoutRecord(placements=list(placements))
     publication = Publication(version, [own], [], 1, layout)
     handlers = running.services.exchanger._handlers
-    handlers[Channel.CLUSTER_MAP](1, 0, [unpack(pack_item(publication.to_wire()))])
+    handlers[Channel.CLUSTER_MAP](1, 0, [unpack(pack_item(publication))])
 
 
 @asynccontextmanager

@@ -73,8 +73,7 @@ def test_a_frozen_endpoint_delays_nothing(ask: Any) -> None:
     ("error", "said"),
     [
         (Unavailable("connection refused"), "connection refused"),
-        (ServerError("ERR unknown subcommand 'GATEWAY'."), "gateways need feature level 8"),
-        (ServerError("ERR 'rafter.node' needs feature level 8"), "upgrade finalize"),
+        (ServerError("ERR 'rafter.node' needs feature level 8"), "needs feature level 8"),
     ],
 )
 def test_a_gateway_waits_for_a_cluster_that_is_away_or_older_and_says_why(

@@ -14,11 +14,11 @@ from rafter_kv.results import Arguments
 SEARCH: Final = b"FT.SEARCH"
 AGGREGATE: Final = b"FT.AGGREGATE"
 REVISED: Final = b"RAFTER.REVISED"
-"""The client's shard puts this word after the query. Without it, 0.8.0 uses older rules."""
+"""The client's shard puts this word after the query."""
 APPROXIMATE: Final = b"RAFTER.APPROXIMATE"
 """In place of REVISED, it also lets a group rule out vectors by their sign bits."""
 SEEK_STOP_WORDS: Final = b"RAFTER.STOPWORDS"
-"""Follows either from STOP_WORDS_LEVEL on: a clause of only stop words asks for these words."""
+"""Follows either: a clause of only stop words asks for these words."""
 
 NORM: Final = b"BM25STD.NORM"
 TANH: Final = b"BM25STD.TANH"

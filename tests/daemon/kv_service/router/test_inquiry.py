@@ -37,9 +37,9 @@ def test_only_the_pop_is_repeated_under_the_old_numbers() -> None:
     again = bench.tick(TIMEOUT_SECONDS) + bench.tick()
     assert before.replies + beside.replies == [UNKNOWN_OUTCOME] * 3
     assert [each.names for each in again] == [each.names for each in first]
-    assert [each.commands for each in again] == [[[*NO_OP]], [[*NO_OP], POP]]
+    assert [each.commands for each in again] == [[[*NO_OP]], [[*NO_OP], [*NO_OP], POP]]
     bench.reply(again[0].request)
-    bench.reply(again[1].request, ReplyStatus.DUPLICATE, ["+OK", [b"q", b"job"]])
+    bench.reply(again[1].request, ReplyStatus.DUPLICATE, [b"1", "+OK", [b"q", b"job"]])
     assert (pop.replies, pop.waiting) == ([[b"q", b"job"]], 0)
     assert bench.is_empty
 

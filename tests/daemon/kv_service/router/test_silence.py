@@ -31,7 +31,7 @@ def test_commands_wait_while_keepalives_come_and_then_for_the_timeout() -> None:
     assert [slot.replies for slot in slots] == [[NO_LEADER]] * 3
 
 
-def test_a_leader_of_version_0_8_is_told_not_to_refuse_a_write_that_waits() -> None:
+def test_a_leader_is_told_not_to_refuse_a_write_that_waits() -> None:
     bench = leading()
     bench.send("INCR a")
     assert only(bench.taken()).request.left_ms > 86_400_000

@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from rafter_core.features import LOGGED_READS_LEVEL
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafterd.kv_service.router_errors import NO_LEADER
 from tests.daemon.fakes import FakeConnection
@@ -12,12 +11,6 @@ from tests.daemon.router_bench import GROUP, TIMEOUT_SECONDS, leading, only
 
 NOT_LOGGED = [b"SRANDMEMBER", b"set"]
 """Later writes of the connection wait for this read, and other connections pass them."""
-
-
-def logging_reads():
-    bench = leading()
-    bench.shared.set_feature_level(LOGGED_READS_LEVEL)
-    return bench
 
 
 def submit_transaction(bench, connection, key, count):
@@ -33,7 +26,7 @@ def submit_read(bench, connection):
 
 
 def test_a_transaction_that_others_have_passed_times_out_as_a_whole():
-    bench, connection = logging_reads(), FakeConnection()
+    bench, connection = leading(), FakeConnection()
     submit_read(bench, connection)
     slot = submit_transaction(bench, connection, b"k", 5)
     bench.now_seconds += 1
@@ -46,7 +39,7 @@ def test_a_transaction_that_others_have_passed_times_out_as_a_whole():
 
 @pytest.mark.parametrize("seed", range(20))
 def test_no_transaction_is_divided_while_a_slow_leader_lets_commands_time_out(seed):
-    draw, bench = random.Random(seed), logging_reads()
+    draw, bench = random.Random(seed), leading()
     connections = [FakeConnection() for _ in range(4)]
     slots, sent, unanswered = {}, [], []
     for number in range(400):

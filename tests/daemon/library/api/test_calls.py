@@ -20,7 +20,6 @@ from tests.daemon.testing.kit import Bench
     [
         (None, OutcomeUnknown),
         (router.UNKNOWN_OUTCOME, OutcomeUnknown),
-        (router.READ_LOST, OutcomeUnknown),
         (router.NO_LEADER, NotExecuted),
         (router.DISK_FULL, NotExecuted),
         (router.TOO_MANY_SESSIONS, NotExecuted),

@@ -78,7 +78,7 @@ def test_a_batch_acknowledges_the_results_that_have_come_back() -> None:
 
 def test_read_only_batches_use_no_sequence_number() -> None:
     bench = leading()
-    bench.send("GET a")
+    bench.send("GET a", connection=FakeConnection())
     bench.send("SET a 1")
     read, write = bench.taken()
     assert read.request.is_read

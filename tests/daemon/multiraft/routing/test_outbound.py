@@ -4,8 +4,7 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
-from rafter_kv.server.front_end.in_flight.reply_slot import Gather, ReplySlot, combine_sum
-from rafterd.multiraft.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
+from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from tests.daemon.fakes import FakeConnection
 
@@ -110,47 +109,3 @@ def test_a_forgotten_leader_can_be_learnt_again() -> None:
     assert not route.leader_or_zero()
     route.learn(2, 5)
     assert route.leader_or_zero() == 2
-
-
-def test_reads_before_a_later_write_of_their_connection_are_poisoned() -> None:
-    first = outbound((ME, "GET a"), (YOU, "GET a"), (ME, "SET a 1"), (ME, "GET a"))
-    second = outbound((YOU, "SET a 2"), (YOU, "GET a"))
-    poison_reads([first, second])
-    assert first.poisoned == {0, 1}
-    assert second.poisoned == set()
-
-
-def test_writes_that_cannot_have_been_executed_poison_nothing() -> None:
-    read, write = outbound((ME, "GET a")), outbound((ME, "SET a 1"), unresolved=0)
-    poison_reads([read, write])
-    assert read.poisoned == set()
-
-
-def test_reads_that_were_turned_away_are_poisoned_by_writes_that_may_have_passed() -> None:
-    read, write = outbound((ME, "GET a"), (YOU, "GET a"), unresolved=0), outbound((ME, "SET a 1"))
-    poison_reads([read, write])
-    assert read.poisoned == {0}
-
-
-def test_the_parts_of_a_scattered_command_count_for_their_connection() -> None:
-    read, write = outbound((ME, "GET a")), outbound((ME, "SET a 1"))
-    slot = write.slots[0]
-    assert isinstance(slot, ReplySlot)
-    write.slots[0] = Gather(slot, 0, 2, combine_sum, True)
-    poison_reads([read, write])
-    assert read.poisoned == {0}
-
-
-def test_an_answer_that_overtakes_poisons_earlier_reads_of_its_connections() -> None:
-    first = outbound((ME, "GET a"), (YOU, "GET a"), (ME, "SET a 1"))
-    second, third = outbound((ME, "GET a")), outbound((ME, "GET a"))
-    poison_overtaken([first, second, third], second)
-    assert first.poisoned == {0}
-    assert second.poisoned == third.poisoned == set()
-
-
-def test_a_command_refused_for_moved_slots_poisons_no_earlier_read() -> None:
-    first, second = outbound((ME, "GET a")), outbound((ME, "GET b"))
-    second.moved = [0]
-    poison_overtaken([first, second], second)
-    assert not first.poisoned

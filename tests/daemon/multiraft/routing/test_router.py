@@ -106,7 +106,7 @@ def test_a_write_that_was_always_rejected_was_not_executed() -> None:
 def test_a_write_after_a_refused_one_is_unknown_until_it_is_refused_too() -> None:
     # The node may have won the next election between the two.
     bench = leading()
-    bench.send("GET k")
+    bench.send("GET k", connection=FakeConnection())
     slot = bench.send("SET k 1")
     read, _ = bench.taken()
     bench.reply(read.request, ReplyStatus.NOT_LEADER, term=5)

@@ -6,16 +6,14 @@ import gc
 
 import pytest
 
-from rafter_core.features import LOGGED_READS_LEVEL
 from rafter_kv.results import PAGE, SET
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.kv_service.router_errors import (
     DISK_FULL,
-    READ_LOST,
     TOO_MANY_SESSIONS,
     UNKNOWN_OUTCOME,
 )
-from rafterd.multiraft.counters import Counter, GroupCounter, GroupState
+from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.routing.requests import ReplyStatus
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
@@ -233,21 +231,7 @@ def test_a_gap_with_nothing_before_it_starts_a_new_session() -> None:
     assert again.request.batch.session != second.request.batch.session
 
 
-# ---- reads that cannot be repeated; the bench begins below the level at which they are logged ---
-
-
-def test_a_repeated_read_before_a_write_of_its_connection_is_answered_with_an_error() -> None:
-    bench = leading()
-    read, write = bench.send("GET k"), bench.send("SET k 1")
-    foreign = FakeConnection()
-    bench.taken()
-    bench.router.link_changed(2, 0, False)
-    sent = bench.taken()
-    for one in sent:
-        bench.reply(one.request)
-    assert read.replies == [READ_LOST]
-    assert write.replies == ["+OK"]
-    assert not foreign.completed
+# ---- reads that are repeated --------------------------------------------------------------------
 
 
 def test_a_repeated_read_is_served_if_only_other_connections_write_behind_it() -> None:
@@ -258,40 +242,6 @@ def test_a_repeated_read_is_served_if_only_other_connections_write_behind_it() -
     bench.router.link_changed(2, 0, False)
     bench.reply(bench.taken()[0].request, results=[b"0"])
     assert read.replies == [b"0"]
-
-
-@pytest.mark.parametrize(
-    ("status", "answer"), [(ReplyStatus.DONE, b"0"), (ReplyStatus.DUPLICATE, READ_LOST)]
-)
-def test_a_read_between_writes_is_lost_only_when_they_were_executed_before(
-    status: ReplyStatus, answer: object
-) -> None:
-    bench = leading()
-    slot = bench.send("GET k", "SET k 1")
-    bench.taken()
-    bench.router.link_changed(2, 0, False)
-    bench.reply(only(bench.taken()).request, status, [b"0", "+OK"])
-    assert slot.replies == [answer, "+OK"]
-
-
-def test_reads_are_served_when_the_writes_behind_them_were_turned_away_too() -> None:
-    bench = leading()
-    read = bench.send("GET k")
-    bench.send("SET k 1")
-    for sent in bench.taken():
-        bench.reply(sent.request, ReplyStatus.NOT_LEADER, leader=3, term=6)
-    bench.reply(bench.round()[0].request, results=[b"0"])
-    assert read.replies == [b"0"]
-
-
-def test_a_read_is_not_repeated_behind_a_write_that_was_answered() -> None:
-    bench = leading()
-    read = bench.send("GET k")
-    bench.send("SET k 1")
-    bench.reply(bench.taken()[1].request)
-    bench.reply(bench.tick(TIMEOUT_SECONDS / 3)[0].request, results=[b"1"])
-    assert read.replies == [READ_LOST]
-    assert bench.shared.get(0, Counter.TIMEOUTS_TOTAL) == 1
 
 
 def test_a_read_is_repeated_too_if_the_answer_to_the_read_before_it_was_lost() -> None:
@@ -307,7 +257,6 @@ def test_a_read_is_repeated_too_if_the_answer_to_the_read_before_it_was_lost() -
 
 def test_a_write_waits_for_the_read_of_its_connection_in_an_earlier_batch() -> None:
     bench = leading()
-    bench.shared.set_feature_level(LOGGED_READS_LEVEL)
     read, write = bench.send("GET k"), bench.send("SET k 1")
     only(bench.taken())
     bench.router.link_changed(2, 0, False)
@@ -318,7 +267,6 @@ def test_a_write_waits_for_the_read_of_its_connection_in_an_earlier_batch() -> N
 
 def test_other_connections_pass_a_write_that_waits_for_a_read_in_its_batch() -> None:
     bench = leading()
-    bench.shared.set_feature_level(LOGGED_READS_LEVEL)
     for connection in (FakeConnection(), FakeConnection()):
         slot = connection.slot(2)
         bench.router.submit(GROUP, [b"SRANDMEMBER", b"k"], False, slot, 0)

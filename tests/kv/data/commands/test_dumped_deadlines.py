@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.commands.newer_payloads import NEWER
 from rafter_kv.data.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.data.rdb.payload import load
@@ -16,9 +15,7 @@ AHEAD_MS = 7000
 
 def ask(group: Group, line: str, *more: bytes) -> Any:
     command = [*line.encode().split(), *more]
-    return with_wall_times(
-        [command], [group.run(in_group_time(command, AHEAD_MS, FEATURE_LEVEL))], AHEAD_MS
-    )[0]
+    return with_wall_times([command], [group.run(in_group_time(command, AHEAD_MS))], AHEAD_MS)[0]
 
 
 @pytest.mark.parametrize(

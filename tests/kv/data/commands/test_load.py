@@ -128,6 +128,6 @@ def test_a_damaged_value_is_refused_or_stored_as_restore_would() -> None:
 
 def test_deadlines_are_moved_to_the_time_of_the_group() -> None:
     command = b"RAFTER.LOAD 1 0 $1 2 7000 $2 3 x $3".split()
-    assert in_group_time(command, 500, 8) == b"RAFTER.LOAD 1 0 $1 2 7500 $2 3 x $3".split()
+    assert in_group_time(command, 500) == b"RAFTER.LOAD 1 0 $1 2 7500 $2 3 x $3".split()
     without = command[:4]
-    assert in_group_time(without, 500, 8) is without
+    assert in_group_time(without, 500) is without

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data.machine.wall_times import in_group_time
 from tests.kv.data.rdb.redis_values import ask
 from tests.kv.server.transactions.kit import connected
@@ -13,7 +12,7 @@ LEVEL_3 = ["MSETEX 1 a 1", "XDELEX s IDS 1 1", "XACKDEL s g IDS 1 1"]
 
 
 def test_only_the_deadline_is_shifted_to_the_time_of_the_group() -> None:
-    shifted = in_group_time(b"MSETEX 1 PXAT 5 NX PXAT 5".split(), 2, FEATURE_LEVEL)
+    shifted = in_group_time(b"MSETEX 1 PXAT 5 NX PXAT 5".split(), 2)
     assert shifted == b"MSETEX 1 PXAT 5 NX PXAT 7".split()
 
 

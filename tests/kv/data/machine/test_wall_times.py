@@ -2,7 +2,6 @@
 
 import pytest
 
-from rafter_core.features import FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch, unpack_commands
 from rafter_kv.data.commands.arguments import INTEGER_MAX
 from rafter_kv.data.commands.table import DATA_COMMANDS
@@ -14,7 +13,7 @@ AHEAD = 3_600_500
 
 def moved(line: bytes, ahead_ms: int = AHEAD) -> bytes:
     command = line.split(b" ")
-    batch = with_group_times(Batch(1, 2, 3, 1, [command]), ahead_ms, FEATURE_LEVEL)
+    batch = with_group_times(Batch(1, 2, 3, 1, [command]), ahead_ms)
     assert [list(packed) for packed in unpack_commands(batch.blob)] == [list(batch.commands[0])]
     return b" ".join(batch.commands[0])
 
@@ -74,7 +73,7 @@ def test_a_valid_time_stays_valid_however_far_it_is_moved() -> None:
 
 def test_a_batch_keeps_its_name_and_the_places_of_its_writes() -> None:
     commands = [(b"GET", b"k"), (b"PEXPIREAT", b"k", b"5")]
-    batch = with_group_times(Batch(1, 2, 3, 1, commands, [1]), 10, FEATURE_LEVEL)
+    batch = with_group_times(Batch(1, 2, 3, 1, commands, [1]), 10)
     assert (batch.group, batch.session, batch.sequence, batch.acknowledged_below) == (1, 2, 3, 1)
     assert batch.write_positions == [1]
     assert unpack_commands(batch.blob) == [(b"PEXPIREAT", b"k", b"15")]
@@ -83,7 +82,7 @@ def test_a_batch_keeps_its_name_and_the_places_of_its_writes() -> None:
 def test_the_home_group_does_not_shift_the_times_of_other_groups() -> None:
     own, others = [b"PEXPIREAT", b"k", b"5"], [b"RESTORE", b"l", b"5", b"x", b"ABSTTL"]
     commands = [[TOGETHER], [DECIDE, b"7", b"2"], own, [OTHER, b"2"], others]
-    moved_commands = with_group_times(Batch(1, 2, 3, 1, commands), 10, FEATURE_LEVEL).commands
+    moved_commands = with_group_times(Batch(1, 2, 3, 1, commands), 10).commands
     assert moved_commands[2:] == [[b"PEXPIREAT", b"k", b"15"], [OTHER, b"2"], others]
 
 

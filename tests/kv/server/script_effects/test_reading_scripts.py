@@ -69,13 +69,6 @@ def test_evalsha_of_such_a_script_is_not_logged_unless_a_command_follows() -> No
         assert client.pipeline("SCRIPT FLUSH", read)[1].startswith("-NOSCRIPT")
 
 
-def test_it_is_logged_while_the_cluster_may_go_back() -> None:
-    with connected(1) as client:
-        read = _loaded(client, GET)
-        client.front.feature_level = 7
-        assert _was_logged(client, read) == [True]
-
-
 def test_its_use_keeps_it_in_a_cache_that_is_full() -> None:
     with connected(1) as client:
         read = _loaded(client, GET)

@@ -2,7 +2,6 @@ from random import Random
 
 import pytest
 
-from rafter_core.features import STOP_WORDS_LEVEL
 from rafter_kv.data.search.language.query_parser import DEPTH_MAX, PATTERNS_MAX, TERMS_MAX
 from tests.kv.data.search.kit import Store, blob, indexed
 from tests.support.scale import scaled
@@ -210,16 +209,8 @@ def test_a_field_clause_of_stop_words_finds_the_values_that_have_no_other_words(
         )
 
 
-@pytest.mark.parametrize("level", [STOP_WORDS_LEVEL - 1, STOP_WORDS_LEVEL])
-def test_a_word_does_not_find_a_stop_word_of_the_same_stem(level: int) -> None:
+def test_a_word_does_not_find_a_stop_word_of_the_same_stem() -> None:
     store = indexed("x TEXT", "HSET a x will", "HSET b x willing", "HSET c x wills")
-    store.level = level
     assert sorted(store.keys("@x:willing")) == ["b", "c"]
     assert store.keys("-@x:willing") == ["a"]
     assert "a" in store.keys("@x:will", "NOSTOPWORDS")
-
-
-def test_a_field_clause_of_stop_words_is_left_out_while_older_groups_may_answer() -> None:
-    store = indexed("x TEXT k TAG", "HSET a x bob k 1")
-    store.level = STOP_WORDS_LEVEL - 1
-    assert store.keys("@x:will @k:{1}") == ["a"]
