@@ -18,7 +18,7 @@ bound or, without Redis, at which the cost per unit triples.
 
 It exits with 1 for a cliff, a refusal, or a ratio above 10, or above 20 in three groups; a few rows
 have bounds of their own. Without a pattern, the geometric means must also be at most 2.0 and 5.5.
-These leave out modules and the gateway, and count a ratio below 1 as 1.
+These leave out modules, eviction and the gateway, and count a ratio below 1 as 1.
 """
 
 from __future__ import annotations

@@ -19,6 +19,7 @@ from hashlib import sha1
 from itertools import chain
 from random import Random
 from typing import NamedTuple
+from uuid import uuid4
 
 from bench.costs.data import words
 from bench.costs.servers import Command
@@ -227,6 +228,11 @@ class Call:
     def record(self) -> str:
         """The path of a record in `<document>`."""
         return f"$.records[{Call(self.seed, max(1, self.n // 100), self.i).any}]"
+
+    @property
+    def unique(self) -> str:
+        """A word that no other operation has, not even in another round."""
+        return uuid4().hex[:12]
 
     @property
     def sha(self) -> str:

@@ -4,7 +4,7 @@
     python library_program.py client PORT NODE_PORT  calls that node through its socket
 
 `PROPOSE callers calls bytes` lets concurrent callers make some calls each, and so do `READ`,
-`DICT.SET` and `DICT.GET`. `DICT.FILL count` adds entries, and
+`DICT.SET`, `DICT.GET`, `DICT.TRANSFER`, `LOCK` and `QUEUE`. `DICT.FILL count` adds entries, and
 `DICT.ITEMS` lists them. `FLUSHALL` replaces the dict. It ignores other commands.
 """
 
@@ -22,11 +22,13 @@ import hiredis
 
 from bench.instructions.proposer import Counter
 from rafterd import AsyncNodeClient, Node, NodeConfig
-from rafterd.objects import Dict, Put
+from rafterd.objects import Dict, Locks, Put, Queue, Transaction
 
 HOST = "127.0.0.1"
 SOCKET = Path("socket")
-COUNTER_GROUP = 1
+LASTING = {1: Counter, 2: Locks.machine, 3: Queue.machine}
+"""The machines of the groups that stay. Those of the dicts follow."""
+CALLS = (b"PROPOSE", b"READ", b"DICT.SET", b"DICT.GET", b"DICT.TRANSFER", b"LOCK", b"QUEUE")
 PUTS_PER_COMMIT = 1000
 TIMEOUT = 100.0
 
@@ -34,10 +36,12 @@ TIMEOUT = 100.0
 class Program:
     """`open_dict` returns the group of a number, which is to replace the one before."""
 
-    def __init__(self, counter: Any, open_dict: Callable[[int], Awaitable[Any]]) -> None:  # noqa: ANN401 - a group, or a client of one
-        self._counter = counter
+    def __init__(self, lasting: list[Any], open_dict: Callable[[int], Awaitable[Any]]) -> None:
+        self._counter, locks, queue = lasting
+        self._locks = Locks(locks, timeout=TIMEOUT)
+        self._queue = Queue(queue, bytes, timeout=TIMEOUT)
         self._open_dict = open_dict
-        self._dict_group = COUNTER_GROUP
+        self._dict_group = max(LASTING)
         self._dict: Dict[bytes]
         self._random = Random(1)
 
@@ -69,7 +73,7 @@ class Program:
                 await self._dict.commit([], [Put(key, b"value") for key in keys])
         elif name == b"DICT.ITEMS":
             await self._dict.items()
-        elif name in (b"PROPOSE", b"READ", b"DICT.SET", b"DICT.GET"):
+        elif name in CALLS:
             callers, calls, size = map(int, arguments)
             value = b"x" * size
             await asyncio.gather(*(self._call(name, f"{n}", calls, value) for n in range(callers)))
@@ -80,12 +84,27 @@ class Program:
             b"READ": lambda: self._counter.read(None),
             b"DICT.SET": lambda: self._dict.set(key, value),
             b"DICT.GET": lambda: self._dict.get(key),
+            b"DICT.TRANSFER": lambda: self._dict.transact(_transfer),
+            b"LOCK": self._take_turn,
+            b"QUEUE": lambda: self._pass_message(value),
         }
         for call in [calls[name]] * count:
             await call()
 
+    async def _take_turn(self) -> None:
+        await self._locks.release(await self._locks.acquire("lock", ttl=TIMEOUT))
+
+    async def _pass_message(self, value: bytes) -> None:
+        message, _ = await asyncio.gather(self._queue.get(), self._queue.put(value))
+        await self._queue.ack(message)
+
     def _new_key(self) -> str:
         return self._random.randbytes(8).hex()
+
+
+async def _transfer(tx: Transaction[bytes]) -> None:
+    for key, change in ("from", -1), ("to", 1):
+        tx.set(key, b"%d" % (int(await tx.get(key) or 0) + change))
 
 
 async def embed(port: int, peer_port: int) -> None:
@@ -95,11 +114,12 @@ async def embed(port: int, peer_port: int) -> None:
     async with Node(config) as node:
 
         async def open_dict(number: int) -> object:
-            if number - 1 != COUNTER_GROUP:
+            if number - 1 not in LASTING:
                 await node.delete_group(number - 1)
             return await node.create_group(number, Dict.machine)
 
-        await Program(await node.create_group(COUNTER_GROUP, Counter), open_dict).serve(port)
+        lasting = [await node.create_group(number, make) for number, make in LASTING.items()]
+        await Program(lasting, open_dict).serve(port)
 
 
 async def call_through_socket(port: int, node_port: int) -> None:
@@ -111,7 +131,7 @@ async def call_through_socket(port: int, node_port: int) -> None:
             await reader.readline()
             return client.group(number)
 
-        await Program(client.group(COUNTER_GROUP), open_dict).serve(port)
+        await Program([client.group(number) for number in LASTING], open_dict).serve(port)
 
 
 if __name__ == "__main__":

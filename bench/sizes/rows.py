@@ -69,6 +69,13 @@ def _json(name: str, text: str, ratio_max: int = 15, is_flat: bool = False) -> R
     return _row(name, text, "JSON.SET k $ <document>", ratio_max=ratio_max, is_flat=is_flat)
 
 
+def _evicting(policy: str) -> Row:
+    """Return a row whose keys have 2 KB: rafter evicts in batches, and no round may miss them."""
+    full = f"CONFIG SET maxmemory-policy {policy} maxmemory 4mb; each old 2100 SETRANGE 2000 x"
+    text = "each key{unique} {n} SETRANGE 2000 x"
+    return _row(f"new keys with {policy}", text, full, clients=1)
+
+
 def _calls(name: str, text: str, fill: str = "", **options: Any) -> Row:  # noqa: ANN401 - see `_row`
     return _row(name, text, fill, clients=1, **options)
 
@@ -302,6 +309,13 @@ _CROWDS = _family(
     _row("PUBLISH past patterns", "PUBLISH news:1 <blob,100>", crowd="PSUBSCRIBE *:room{i}:*"),
     _row("XADD to blocked XREADs", "XADD k * data <blob,100>", clients=1,
          crowd="XREAD BLOCK 0 STREAMS k $", hears=Hears.REPLY),
+    _row("RPUSH to blocked BLPOPs", "RPUSH k <names>", clients=1, crowd="BLPOP k 0",
+         hears=Hears.REPLY),
+    _script("XADDs to blocked XREADGROUPs",
+            "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], '*', 'job', i) end", "1 k {n}",
+            "XGROUP CREATE k g 0 MKSTREAM", clients=1, hears=Hears.REPLY,
+            crowd="XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS k >"),
+    _row("SET of a watched key", "SET k {i}", crowd="WATCH k k{i}", is_flat=True),
     _row("INFO", "INFO", crowd="PING", is_flat=True),
     _row("CLIENT LIST", "CLIENT LIST", crowd="PING"),
 ) + _family(
@@ -319,6 +333,7 @@ _CONNECTIONS = _family(
     "connections", CROWDS,
     Row("PING", Greetings("PING")),
     Row("AUTH", _LOGIN),
+    Row("HELLO, INFO", Greetings("HELLO 3; CLIENT SETINFO LIB-NAME ioredis; INFO")),
     Row("TLS", Greetings("PING"), CROWDS[:-1], stage=Stage.TLS),
     Row("TLS, AUTH", _LOGIN, CROWDS[:-1], stage=Stage.TLS),
 ) + _family("tls", BYTES, *_VALUES[:2], stage=Stage.TLS)
@@ -341,6 +356,12 @@ _FEEDS = _family(
          after=_NO_FEED),
     stage=Stage.FEEDS,
 )
+_EVICTION = _family(
+    "eviction", (100, 1000),
+    _evicting("allkeys-lru"),
+    _evicting("allkeys-lfu"),
+    stage=Stage.EVICTION,
+)
 _TOOLS = _family(
     "cli", (10_000, 100_000, 1_000_000),
     Row("backup", Tool("backup keys.backup")),
@@ -358,11 +379,15 @@ _CALLS = (
     _calls("Dict.set of bytes", "DICT.SET 1 1 {n}", sizes=BYTES[:-2]),
     _calls("100 new keys in a Dict", "DICT.FILL 100", "DICT.FILL {n}",
            sizes=(3000, 30_000, 300_000), is_flat=True),
+    _calls("Dict.transact over two keys", "DICT.TRANSFER 1 1 0", "DICT.FILL {n}", sizes=ITEMS[::2],
+           is_flat=True),
+    _calls("callers of 2 turns at one lock", "LOCK {n} 2 0", sizes=CROWDS[:-1]),
+    _calls("callers of 2 Queue.get, put, ack", "QUEUE {n} 2 16", sizes=CROWDS[:-1]),
     _calls("Dict.items", "DICT.ITEMS", "DICT.FILL {n}", sizes=ITEMS),
 )
 ROWS = [
     *_VALUES, *_ARGUMENTS, *_REPLIES, *_LARGE_KEYS, *_COMPUTATIONS, *_SCRIPTS, *_MODULES, *_CROWDS,
-    *_CONNECTIONS, *_GATEWAY, *_FEEDS, *_TOOLS,
+    *_CONNECTIONS, *_GATEWAY, *_FEEDS, *_EVICTION, *_TOOLS,
     *_family("library", CROWDS, *_CALLS, stage=Stage.LIBRARY),
     *_family("library socket", CROWDS[:-1], *_CALLS, stage=Stage.LIBRARY_SOCKET),
 ]

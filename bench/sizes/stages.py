@@ -11,9 +11,9 @@ from contextlib import ExitStack, contextmanager
 from enum import Enum
 from pathlib import Path
 
+from bench.clocks import cpu_time
 from bench.compare.members import directory_of
 from bench.costs.servers import NO_SNAPSHOTS, PATIENT, Refused, Running, one_node, one_redis
-from bench.transactions import cpu_time
 from tests.cluster.gateways import environment_of, running_gateway
 from tests.cluster.kit import HOST, Node
 from tests.kv.tls_kit import client_tls
@@ -35,6 +35,7 @@ class Stage(Enum):
     SEARCH = "search"
     BLOOM = "bloom"
     FEEDS = "feeds"
+    EVICTION = "eviction"
     TOOLS = "tools"
     """A node that takes snapshots as usual."""
     LIBRARY = "library"
@@ -145,7 +146,7 @@ def _library(stack: ExitStack, stage: Stage, directory: Path, build: Path | None
 
 def has_redis(stage: Stage, modules: Mapping[str, str]) -> bool:
     """Return whether Redis can run the rows of a stage."""
-    return stage in (*LIKE_REDIS, Stage.GATEWAY) or stage.value in modules
+    return stage in (*LIKE_REDIS, Stage.GATEWAY, Stage.EVICTION) or stage.value in modules
 
 
 @contextmanager

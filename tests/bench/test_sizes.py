@@ -13,7 +13,9 @@ from bench.sizes.rows import ROWS, Row
 from bench.sizes.stages import Stage
 
 ROW = Row("GET", Requests("GET k"), (10, 100, 1000), "values")
-SEPARATE = (Stage.TLS, Stage.GATEWAY, Stage.TOOLS, Stage.LIBRARY, Stage.LIBRARY_SOCKET)
+SEPARATE = (
+    Stage.TLS, Stage.GATEWAY, Stage.EVICTION, Stage.TOOLS, Stage.LIBRARY, Stage.LIBRARY_SOCKET,
+)  # fmt: skip
 
 
 def run_once(server: stages.Server, rows: list[Row]) -> None:
