@@ -18,9 +18,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from bench.clocks import cpu_time
 from bench.figures import Figure, show
 from bench.pages import grid, machine
-from bench.transactions import cpu_time
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from rafter_kv.tools.archive.archive_check import open_restore_point

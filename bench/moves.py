@@ -25,8 +25,8 @@ from pathlib import Path
 import redis
 
 from bench.children import Child, Stream
+from bench.clocks import cpu_time
 from bench.figures import Figure, show
-from bench.transactions import cpu_time
 from tests.cluster.growing import cli, join, status
 from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.support.waiting import wait_for

@@ -1,32 +1,23 @@
 """Measures event loop pauses caused by the loop itself, other threads or the machine.
 
 A timer asks for a turn of the loop every millisecond. A *pause* is how much later than that it is
-called. Some of it is the machine's, whose processors are busy with other processes. So two more
-figures stand beside the longest pause:
+called. Some of it is the machine's, whose processors are busy with other processes.
 
-- *Held* is the longest one after what is known not to be the process's own: the time in which no
-  thread of it was on a processor; that in which the loop's thread could have run, had it got one;
-  and that in which another thread could have, which may have kept the interpreter meanwhile. What
-  the loop's thread has spent on a processor counts in any case.
-- *Control* is the longest pause of an idle process at the same time.
+*Held* is the longest pause less what is known not to be the process's own: the time in which no
+thread of it was on a processor; that in which the loop's thread could have run, had it got one;
+and that in which another thread could have, which may have kept the interpreter meanwhile. What
+the loop's thread has spent on a processor counts in any case.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ctypes
 import os
 import statistics
 import threading
 import time
-from collections.abc import Iterator, Sequence
 from typing import NamedTuple
-
-import uvloop
-
-from bench.children import Child, Stream
-from bench.figures import Figure
 
 PERIOD_SECONDS = 0.001
 PAUSE_TARGET_MS = 50.0
@@ -38,14 +29,6 @@ class Pauses(NamedTuple):
     p99_ms: float
     max_ms: float
     held_max_ms: float
-
-    def figures(self, name: str) -> list[Figure]:
-        """Return them as lines of the table."""
-        return [
-            Figure(f"{name}_p99_ms", self.p99_ms, "ms", "for comparison"),
-            Figure(f"{name}_max_ms", self.max_ms, "ms", "for comparison"),
-            Figure(f"{name}_held_ms", self.held_max_ms, "ms", f"<= {PAUSE_TARGET_MS:.0f}"),
-        ]
 
 
 class _Times(NamedTuple):
@@ -137,34 +120,3 @@ class _Delays:
             # The thread has ended.
             return self._nanoseconds.get(number, 0)
         return int(self._buffer.raw[:length].split()[1])
-
-
-@contextlib.contextmanager
-def control() -> Iterator[dict[str, Pauses]]:
-    """Watch an idle process meanwhile; what it has seen stands under `control` at the end."""
-    found: dict[str, Pauses] = {}
-    with Child(_watch) as child:
-        child.stream.receive()
-        yield found
-        child.stream.send("stop")
-        found["control"] = Pauses(*child.stream.receive())
-
-
-def joined(seen: Sequence[Pauses]) -> Pauses:
-    """Combine several rounds: the medians, and the minimum of the longest held pauses.
-
-    The process's own pauses recur in every round, while stalls of a virtual machine do not.
-    """
-    p99, longest, held = zip(*seen, strict=True)
-    return Pauses(statistics.median(p99), statistics.median(longest), min(held))
-
-
-def _watch(stream: Stream) -> None:
-    async def main() -> None:
-        probe = Probe()
-        probe.start()
-        stream.send("ready")
-        await asyncio.to_thread(stream.receive)
-        stream.send(probe.stop())
-
-    uvloop.run(main())

@@ -26,9 +26,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bench import search_json
+from bench.clocks import cpu_time
 from bench.compare.members import directory_of
 from bench.figures import Figure, show
-from bench.transactions import cpu_time
 from rafter_core.slices import Incremental, finish
 from rafter_kv.compilation import describe
 from rafter_kv.data.commands.table import OPERATIONS

@@ -6,10 +6,10 @@ import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from bench.clocks import cpu_time
 from bench.costs.data import KEYLESS, KINDS, ONLY_IN_RAFTER, Command, Placeholders, words
 from bench.costs.samples import IN_REDIS, PREPARATION, REFUSED, Sample, Work
 from bench.costs.servers import Link, Running
-from bench.transactions import cpu_time
 from tests.support.waiting import wait_for
 
 UNPIPELINED = ("KEYS", "SORT_RO")

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 import hiredis
 
+from bench.clocks import cpu_time
 from bench.compare.members import directory_of
-from bench.transactions import cpu_time
 from rafter_kv.resp.request_encoding import pack_command
 from tests.cluster.kit import HOST, Cluster
 from tests.support.redis_server import running_redis_port

@@ -7,7 +7,7 @@ import time
 
 import uvloop
 
-from bench.pauses import Pauses, Probe, control, joined
+from bench.pauses import Pauses, Probe
 
 HOLD_SECONDS = 0.05
 
@@ -36,17 +36,3 @@ def test_a_blocked_loop_is_detected() -> None:
 def test_an_idle_loop_is_not_held_for_longer_than_its_pauses() -> None:
     pauses = seen_while("rest")
     assert 0 <= pauses.held_max_ms <= pauses.max_ms
-
-
-def test_an_idle_process_is_watched_meanwhile() -> None:
-    with control() as found:
-        time.sleep(0.15)
-    assert found["control"].max_ms >= found["control"].p99_ms >= 0
-
-
-def test_rounds_are_summarised_by_medians_and_the_shortest_block() -> None:
-    seen = [Pauses(1, 9, 4), Pauses(2, 8, 6), Pauses(3, 7, 5)]
-    assert joined(seen) == Pauses(2, 8, 4)
-    assert [figure.name for figure in joined(seen).figures("x")] == [
-        "x_p99_ms", "x_max_ms", "x_held_ms",
-    ]  # fmt: skip

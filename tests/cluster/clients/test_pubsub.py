@@ -18,7 +18,6 @@ import redis.asyncio
 from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
-from bench.footprint_links import count_connections
 from rafter_core.features import FEATURE_LEVEL_MIN
 from rafterd.multiraft.placement import shard_of_group
 from tests.cluster.kit import HOST, Cluster, running_cluster
@@ -30,6 +29,7 @@ from tests.support.waiting import wait_for
 pytestmark = pytest.mark.quick
 
 SECONDS_MAX = 10.0
+TCP_ESTABLISHED = "01"
 
 
 def shard_ports(cluster: Cluster) -> list[int]:
@@ -210,6 +210,15 @@ def wait_until_all_hear(ports: list[int], count: int) -> None:
     # A message that cannot reach a subscriber yet would disconnect it.
     wait_for(lambda: all(map(all_are_known, ports)), f"each shard counts {count} subscribers")
     wait_for(lambda: all(map(all_hear, ports)), f"each shard reaches {count} subscribers")
+
+
+def count_connections(cluster: Cluster) -> int:
+    """Return how many connections the peer ports have accepted, according to the kernel."""
+    ports = {port for node in cluster for port in range(node.peer_port, node.http_port)}
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    # The kernel may repeat rows while other sockets open.
+    pairs = {(row[1], row[2]) for row in rows if row[3] == TCP_ESTABLISHED}
+    return sum(int(local[-4:], 16) in ports for local, _ in pairs)
 
 
 @pytest.mark.slow
