@@ -26,7 +26,7 @@ from rafterd.objects import Dict, Locks, Put, Queue, Transaction
 
 HOST = "127.0.0.1"
 SOCKET = Path("socket")
-LASTING = {1: Counter, 2: Locks.machine, 3: Queue.machine}
+LASTING: dict[int, Callable[[], Any]] = {1: Counter, 2: Locks.machine, 3: Queue.machine}
 """The machines of the groups that stay. Those of the dicts follow."""
 CALLS = (b"PROPOSE", b"READ", b"DICT.SET", b"DICT.GET", b"DICT.TRANSFER", b"LOCK", b"QUEUE")
 PUTS_PER_COMMIT = 1000
