@@ -5,6 +5,8 @@ import os
 import sys
 from pathlib import Path
 
+from bench.builds import refuse_running_draft
+
 
 def benchmarks() -> dict[str, str]:
     """Return the summary of each benchmark, by name."""
@@ -20,6 +22,7 @@ def benchmarks() -> dict[str, str]:
 if __name__ == "__main__":
     known, (chosen, *options) = benchmarks(), sys.argv[1:] or ["--help"]
     if chosen in known:
+        refuse_running_draft()
         os.execv(sys.executable, [sys.executable, "-m", f"bench.{chosen}", *options])
     print(__doc__, *(f"  {name:16} {summary}" for name, summary in known.items()), sep="\n")
     sys.exit(0 if chosen in ("-h", "--help") else f"there is no benchmark {chosen!r}")

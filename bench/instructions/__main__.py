@@ -27,6 +27,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from bench.builds import refuse_draft_in
 from bench.instructions.counting import count_rafter, count_redis
 from bench.instructions.profiles import Costs, Profile, total
 from bench.instructions.rows import ROWS
@@ -89,6 +90,7 @@ def _compiled_checkout() -> Path:
 
 def _profiles(build: Path, names: Sequence[str]) -> Profiles:
     if build.is_dir():
+        refuse_draft_in(build)
         return count_rafter(build.resolve(), names)
     saved: Profiles = json.loads(build.read_bytes())
     return {name: profile for name, profile in saved.items() if name.partition(":")[0] in names}

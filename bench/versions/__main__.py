@@ -32,9 +32,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from bench.builds import refuse_draft_in
+from bench.clocks import cpu_time
 from bench.compare.rafter_members import ONE_LEADER
 from bench.figures import Figure, show
-from bench.transactions import cpu_time
 from bench.versions.bystanders import TROUBLES, observe
 from bench.versions.loads import LOADS, Load, fill
 from rafter_kv.compilation import is_compiled
@@ -98,6 +99,7 @@ def setup_problem(versions: Sequence[Path], loads: Sequence[str], modules: Path 
     for version in versions:
         if not (version / "rafterd").is_dir():
             return f"{version} has no package rafterd"
+        refuse_draft_in(version)
     if "bullmq" in loads and not (shutil.which("node") and (modules / "bullmq").exists()):
         return "BullMQ or Node.js is not installed: run `make programs`, or choose other --loads"
     compiled = [str(version) for version in versions if _runs_compiled(version)]
@@ -111,6 +113,7 @@ def other_build(text: str) -> Path:
     build = Path(text).resolve()
     if not (build / "rafterd").is_dir():
         raise argparse.ArgumentTypeError(f"{text} has no package rafterd: see pip install --target")
+    refuse_draft_in(build)
     if _runs_compiled(build) != is_compiled():
         print("only one of the builds runs compiled, so the gains mislead", file=sys.stderr)
     return build
