@@ -24,7 +24,7 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade tests run old versions
       - uses: ./.github/actions/setup
-      - run: make lint test-library test test-slow
+      - run: make lint test-library test SLOW=1
   # It compiles nothing, so it need not wait for the build.
   lowest:
     runs-on: ubuntu-24.04

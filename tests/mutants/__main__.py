@@ -10,17 +10,22 @@ import click
 
 from tests.mutants import judging
 from tests.mutants.judging import Verdict
-from tests.mutants.mutant import Judge, Mutant
+from tests.mutants.mutant import Judge, Mutant, Script, Sim
 from tests.mutants.registry import MUTANTS
+
+JUDGES = {"simulation": Sim, "tests": Script}
 
 
 @click.command()
 @click.argument("names", nargs=-1, type=click.Choice(sorted(MUTANTS)), metavar="[NAME]...")
 @click.option("--seeds", default=300, show_default=True, help="The maximum per mutant.")
 @click.option("--processes", default=os.cpu_count() or 1, help="Seeds to run in parallel.")
-def main(names: tuple[str, ...], seeds: int, processes: int) -> None:
+@click.option("--found-by", type=click.Choice([*JUDGES]), help="Only the bugs that this must find.")
+def main(names: tuple[str, ...], seeds: int, processes: int, found_by: str | None) -> None:
     """Inject known bugs one at a time; exit with 1 if one is not found."""
     mutants = [MUTANTS[name] for name in names] if names else [*MUTANTS.values()]
+    if found_by:
+        mutants = [each for each in mutants if isinstance(each.judge, JUDGES[found_by])]
     sys.exit(survey(mutants, seeds, processes))
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from click.testing import CliRunner
 
 from tests.mutants import __main__, judging
 from tests.mutants.judging import Verdict
 from tests.mutants.mutant import Judge, Mutant, Sim
+from tests.mutants.registry import MUTANTS
 
 FIRST = Mutant("first", "it forgets", (), Sim(()))
 SECOND = Mutant("second", "it lies", (), Sim(("drop",)))
@@ -59,3 +61,14 @@ def test_a_failure_that_also_occurs_without_the_mutant_does_not_count(
     lines = capsys.readouterr().out.splitlines()
     assert lines[-1] == "2 mutants, 0 found"
     assert "the same is seen without the bug: two leaders" in lines[0]
+
+
+def test_the_two_campaigns_together_inject_every_bug_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(judging, "judge", lambda *_: SEEN)
+    monkeypatch.setattr(judging, "acquit", lambda *_: NOTHING)
+    names = [
+        line.partition(" | ")[0]
+        for kind in ("simulation", "tests")
+        for line in CliRunner().invoke(__main__.main, ["--found-by", kind]).output.splitlines()[:-1]
+    ]
+    assert sorted(names) == sorted(MUTANTS)

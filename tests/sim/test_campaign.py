@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import multiprocessing
 import os
 import signal
 from collections import Counter as Tally
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -110,6 +112,15 @@ def test_a_violation_is_printed_with_the_command_that_replays_it(
     assert (failed, last) == ("seed 3 failed: two leaders", "4 seeds, 1 violations")
     result = CliRunner().invoke(program.main, ["--seeds", "2"])
     assert (result.exit_code, result.output.splitlines()[-1]) == (0, "2 seeds, 0 violations")
+
+
+def test_a_campaign_begins_no_seed_after_its_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(program, "run_seeds", lambda seeds, processes, run: map(fake_run, seeds))
+    clock = SimpleNamespace(monotonic=itertools.count(step=25).__next__)
+    monkeypatch.setattr(program, "time", clock)
+    result = CliRunner().invoke(program.main, ["--from", "2", "--minutes", "2", "--small"])
+    assert result.output.splitlines()[-1] == "4 seeds, 1 violations"
+    assert "again: python -m tests.sim --seed 3 --trace --small\n" in result.output
 
 
 @pytest.mark.quick

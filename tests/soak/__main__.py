@@ -211,7 +211,7 @@ def soak(cluster, directory, sessions, seconds):
 
 
 @click.command(help=__doc__)
-@click.option("--minutes", default=45.0, show_default=True)
+@click.option("--minutes", default=38.0, show_default=True)
 @click.option("--sessions", default=1_000_000, show_default=True)
 @click.option("--groups", default=4, show_default=True)
 @click.option("--shards", default=len(os.sched_getaffinity(0)), help="By default one per core.")

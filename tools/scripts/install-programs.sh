@@ -8,6 +8,7 @@ pip_install() { "$retry" "$programs/bin/python" -m pip install --quiet "$@"; }
 npm_install() { "$retry" npm install --loglevel error --no-audit --no-fund --no-save "$@"; }
 
 "$python" -m venv --clear "$programs"
+pip_install --constraint constraints.txt --upgrade pip
 pip_install --requirement tests/programs/requirements.txt
 # These need an older redis-py than the others.
 pip_install --target "$programs/arq" 'arq>=0.26'
