@@ -32,7 +32,6 @@ from rafter_kv.data.commands.long_commands import incremental
 from rafter_kv.data.commands.long_replies import reply_of_strings, text_between, whole_text
 from rafter_kv.data.growth_rules import Lengthens
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.data.state.prefetch import prefetch
 from rafter_kv.data.state.string_limit import write_limit
 from rafter_kv.data.values.long_string import LongString
 from rafter_kv.results import (
@@ -202,8 +201,6 @@ def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     """MGET key [key ...]. Values of other types are returned as nil."""
     values: list[bytes | None] = []
     for at in range(1, len(arguments)):
-        if at % STEPS_PER_SLICE == 1:
-            prefetch(keyspace, arguments, at, min(at + STEPS_PER_SLICE, len(arguments)), 1)
         key = word_at(arguments, at)
         value = keyspace.read(key, now_ms)
         if isinstance(value, LongString):
@@ -232,8 +229,6 @@ def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
             return 0
         yield 1
     for at in range(1, len(arguments), 2):
-        if at % STEPS_PER_SLICE == 1:
-            prefetch(keyspace, arguments, at, min(at + STEPS_PER_SLICE, len(arguments)), 2)
         keyspace.put(word_at(arguments, at), word_at(arguments, at + 1), b"set")
         if (at + 1) % STEPS_PER_SLICE == 0:
             yield STEPS_PER_SLICE
