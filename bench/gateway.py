@@ -48,20 +48,16 @@ def leader_of(cluster: Cluster) -> Node:
 
 
 def memory_megabytes(gateway: Node) -> float:
-    """Return the memory of both processes, with their code, as on a machine without nodes.
+    """Return the anonymous memory of both processes, with the pages that they share counted once.
 
-    Only the pages that the shard has inherited count once. Code that both run counts twice.
+    That leaves out the program's files, which the kernel can drop and other processes can share.
     """
     assert gateway.process is not None
-    supervisor, shard = map(kilobytes_of, (gateway.process.pid, *gateway.shard_pids()))
-    own = shard["Private_Dirty"] + shard["Rss"] - shard["Anonymous"]
-    return (supervisor["Rss"] + own) * 1024 / 1e6
-
-
-def kilobytes_of(pid: int) -> dict[str, int]:
-    """Return the sums of /proc/PID/smaps."""
-    text = Path(f"/proc/{pid}/smaps_rollup").read_text()
-    return {name: int(size) for name, size in re.findall(r"(\w+): +(\d+) kB", text)}
+    pids = gateway.process.pid, *gateway.shard_pids()
+    text = "".join(Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in pids)
+    sizes = re.findall(r"Pss_Anon: +(\d+) kB", text)
+    assert len(sizes) == len(pids), "this kernel does not report Pss_Anon"
+    return sum(map(int, sizes)) * 1024 / 1e6
 
 
 def latency_ms(node: Node) -> float:
@@ -148,7 +144,7 @@ def main() -> None:
     figures = [
         Figure("longest pause when the leader is killed", pause, "s", "<= 1.5"),
         Figure("added latency", latency, "ms", "<= 0.2"),
-        Figure("memory when idle", memory, "MB", "<= 80"),
+        Figure("anonymous memory when idle", memory, "MB", "<= 60"),
         Figure("leader's CPU time, direct / through a gateway", gain, "", ">= 2"),
         Figure(
             f"a node's CPU for {options.gateways} gateways", beside - alone, "% of a core", "< 5"
