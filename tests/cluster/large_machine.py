@@ -36,6 +36,8 @@ class Footprint(NamedTuple):
     descriptors: int
     disk_bytes: int
     memory_bytes: int
+    anonymous_bytes: int
+    """The PSS without the program's files, whose share depends on what else runs."""
 
 
 class NodeOnMachine(Node):
@@ -65,6 +67,7 @@ class NodeOnMachine(Node):
             max(len(os.listdir(path / "fd")) for path in processes),
             disk_bytes,
             sum(map(int, re.findall(r"\nPss: +(\d+)", text))) << 10,
+            sum(map(int, re.findall(r"\nPss_Anon: +(\d+)", text))) << 10,
         )
 
 

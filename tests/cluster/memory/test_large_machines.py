@@ -73,9 +73,9 @@ def test_idle_shards_take_little_and_their_shared_pages_count_once(tmp_path: Pat
                 return int(client.info("memory")["used_memory_rss"]) / node.footprint().memory_bytes
 
             wait_for(lambda: 0.9 < ratio() < 1.1, "used_memory_rss is what the kernel says", 60)
-        _, disk_bytes, memory_bytes = node.footprint()
+        _, disk_bytes, _, anonymous_bytes = node.footprint()
         assert disk_bytes < (2 * 16 + 1) * MIB, "two shards have a group"
-        assert memory_bytes < (80 + 8 * 15) * MIB
+        assert 0 < anonymous_bytes < (80 + 8 * 15) * MIB
 
 
 def test_too_many_shards_for_the_descriptors_end_with_advice(tmp_path: Path) -> None:
