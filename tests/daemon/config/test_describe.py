@@ -8,7 +8,7 @@ from msgspec.structs import fields
 
 from rafterd.config.describe import describe_type, to_toml
 from rafterd.config.loading import ConfigError, load_config
-from rafterd.config.schema import ClusterSection, Config
+from rafterd.config.schema import SETTINGS, ClusterSection, Config
 
 
 def test_the_shown_configuration_means_the_same_when_read_again(tmp_path: Path) -> None:
@@ -44,7 +44,11 @@ def test_passwords_are_hidden_and_the_placeholder_is_refused(tmp_path: Path) -> 
         load_config(path)
 
 
-def test_a_section_that_the_last_release_refuses_is_shown_only_if_it_is_used() -> None:
+def test_a_section_that_the_last_release_refuses_is_shown_only_if_it_is_used(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    for setting in SETTINGS.values():
+        monkeypatch.setattr(setting, "is_new", setting.section == "gateway")
     assert "gateway" not in tomllib.loads(to_toml(*load_config()))
     shown = to_toml(*load_config(overrides={"gateway.linger_seconds": "5"}))
     assert tomllib.loads(shown)["gateway"] == {"linger_seconds": 5}

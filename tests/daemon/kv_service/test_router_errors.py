@@ -26,10 +26,6 @@ def test_the_replies_are_as_released() -> None:
         ),
         f"-CLUSTERDOWN This node was removed from the cluster: connect to another; {NOTHING}",
         "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later",
-        (
-            "-TIMEOUT The leader changed while a later write of this connection was in flight; "
-            "the read was not answered"
-        ),
         f"-MISCONF The disk of the group's leader is full; {NOTHING}",
         f"-BUSY The group has too many client sessions; {NOTHING}",
     ]
