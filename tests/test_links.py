@@ -32,6 +32,7 @@ def links(page: Path) -> list[str]:
     return [each for each in MARKDOWN_LINK.findall(page.read_text("utf-8")) if "://" not in each]
 
 
+@pytest.mark.slow
 def test_links_lead_to_existing_headings() -> None:
     broken = [
         f"{page.relative_to(ROOT)}: {target}"

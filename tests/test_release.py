@@ -20,6 +20,7 @@ def test_the_chart_and_the_changelog_have_the_version():
     assert re.search(r"^## (\d\S*)", changelog, re.MULTILINE)[1] == VERSION
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("package", ["rafterd", "rafter_storage", "rafter_transport"])
 def test_another_platform_gets_a_clear_error_at_import(package):
     command = [sys.executable, "-c", f"import sys; sys.platform = 'win32'; import {package}"]

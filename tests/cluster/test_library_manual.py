@@ -11,8 +11,6 @@ import pytest
 
 from tests.support.ports import free_ports
 
-pytestmark = pytest.mark.quick
-
 MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "library.md"
 
 
@@ -46,6 +44,7 @@ def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
     assert all(int(read) >= int(added) for added, read in lines)
 
 
+@pytest.mark.quick
 def test_all_other_code_blocks_are_valid_for_this_version() -> None:
     for block in blocks():
         compile(block, str(MANUAL), "exec")

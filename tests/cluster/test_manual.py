@@ -92,7 +92,6 @@ def test_the_journalctl_commands_are_valid(tmp_path: Path) -> None:
     assert run_shell(f"{ours}\n{recipe}", tmp_path).splitlines() == ["-- No entries --"] * 2
 
 
-@pytest.mark.quick
 def test_users_from_the_acl_file_log_in_with_their_permissions(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
@@ -346,7 +345,6 @@ def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
         assert settled(cluster, 1)
 
 
-@pytest.mark.quick
 def test_a_lost_node_is_replaced_and_the_last_node_recovers_alone(tmp_path: Path) -> None:
     replace = example("membership", "rafter-cli node replace")
     recover = example("recovery", "systemctl stop")

@@ -10,8 +10,6 @@ import pytest
 
 from tests.support.ports import free_ports
 
-pytestmark = pytest.mark.quick
-
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "docs" / "guides" / "objects.md"
 CLASSES = GUIDE.with_name("classes.md")
@@ -21,6 +19,7 @@ def blocks(page):
     return re.findall(r"^```python\n(.*?)^```$", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
 
 
+@pytest.mark.quick
 def test_the_example_of_the_readme_runs_on_three_nodes(tmp_path):
     (program,) = [each for each in blocks(ROOT / "README.md") if "create_group" in each]
     first = free_ports(3)

@@ -288,6 +288,7 @@ def one_by_one(membership: Membership, items: list[Change]) -> Membership:
     return membership
 
 
+@pytest.mark.slow
 @given(changes_beside_1, changes_beside_1, st.booleans())
 def test_a_joint_change_leads_where_the_same_simple_changes_lead(
     setup: list[Change], items: list[Change], auto_leave: bool
@@ -299,6 +300,7 @@ def test_a_joint_change_leads_where_the_same_simple_changes_lead(
     assert leave_joint(joint).membership == one_by_one(start, items)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from("sejl"), any_changes), max_size=12))
 def test_every_reachable_configuration_is_valid(steps: list[tuple[str, list[Change]]]) -> None:
     membership = ONE
@@ -346,6 +348,7 @@ def memberships(draw: st.DrawFn) -> Membership:
     )
 
 
+@pytest.mark.slow
 @given(memberships(), st.integers(0, 20))
 def test_any_configuration_is_restored_as_it_was(membership: Membership, last_index: int) -> None:
     tracker = ProgressTracker(1, ONE, 10, 1000)
@@ -357,6 +360,7 @@ def test_any_configuration_is_restored_as_it_was(membership: Membership, last_in
         assert progress.recent_active
 
 
+@pytest.mark.slow
 @given(memberships())
 def test_any_joint_configuration_can_be_left(membership: Membership) -> None:
     if not membership.is_joint:

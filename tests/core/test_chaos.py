@@ -69,6 +69,7 @@ def test_every_variant_stays_safe_and_recovers(name: str) -> None:
         chaos(seed, VARIANTS[name], count=3, steps=200)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2, 4, 5])
 def test_every_size_stays_safe_and_recovers(count: int) -> None:
     for seed in range(2000, 2004):
@@ -82,6 +83,7 @@ SLOW_APPLY = Faults(
 PARTITIONS = SLOW_APPLY._replace(cut=0.08, change=0.4, apply_delay_steps_max=4, pause=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("faults", [SLOW_APPLY, PARTITIONS], ids=["slow apply", "partitions"])
 @pytest.mark.parametrize("mode", ["callbacks", "messages"])
 def test_changes_under_fire_keep_one_leader_and_lose_nothing(faults: Faults, mode: str) -> None:
@@ -96,6 +98,7 @@ def test_changes_under_fire_keep_one_leader_and_lose_nothing(faults: Faults, mod
 STALLS = Faults(stall=0.2, crash=0.02, cut=0.02, campaign=0.05, transfer=0.3, write=0.1)
 
 
+@pytest.mark.slow
 def test_any_options_stay_safe_in_elections_with_stalling_disks() -> None:
     for seed in range(3700, 3700 + 2 * WILD_SEEDS):
         chaos(seed, faults=STALLS, count=3, steps=150)
@@ -106,6 +109,7 @@ def test_any_options_stay_safe_in_elections_with_stalling_disks() -> None:
 DRIFT = Faults(drop=0.02, crash=0.01, cut=0.08, pause=0.01, write=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_drifting", [True, False])
 def test_leases_give_no_stale_read_under_drift_and_pauses(is_drifting: bool) -> None:
     """Clocks are off by up to a tenth, pauses last up to three election timeouts.
@@ -124,6 +128,7 @@ def test_leases_give_no_stale_read_under_drift_and_pauses(is_drifting: bool) -> 
 
 
 # A seed does not shrink.
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None, derandomize=True, phases=(Phase.explicit, Phase.generate))
 @given(
     seed=st.integers(0, 1 << 32),
@@ -143,6 +148,7 @@ def test_any_seed_and_limits_stay_safe_and_recover(seed: int, options: Options, 
     chaos(seed, options, count=count, steps=100)
 
 
+@pytest.mark.slow
 def test_a_seed_replays_exactly() -> None:
     first, second = chaos(4711), chaos(4711)
     assert first.committed == second.committed

@@ -274,6 +274,7 @@ def check_stable(net: Network) -> None:
     assert len(net[leader].applied) == applied + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 @pytest.mark.parametrize("is_one_way", [True, False])
 def test_one_broken_link_leaves_a_stable_leader(count: int, is_one_way: bool) -> None:
@@ -287,6 +288,7 @@ def test_one_broken_link_leaves_a_stable_leader(count: int, is_one_way: bool) ->
             check_stable(net)
 
 
+@pytest.mark.slow
 def test_any_topology_of_three_has_a_stable_leader_if_two_can_talk() -> None:
     """All 64 sets of one-way links."""
     stable = 0

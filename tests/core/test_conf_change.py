@@ -83,6 +83,7 @@ def test_the_payload_is_stable() -> None:
     assert FORMAT == 1
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         ConfChange,

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.core.harness import chaos
 
 SEEDS = ("--seeds", "3", "--start", "7000", "--steps", "120", "--digests")
@@ -27,6 +29,7 @@ def digests(hash_seed: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_under_two_hash_seeds() -> None:
     first, second = (digests(seed) for seed in HASH_SEEDS)
     assert first == second

@@ -79,6 +79,7 @@ def test_the_table_is_complete_and_names_only_what_may_be_stepped() -> None:
         assert {kind for kind in KINDS if row[kind]} <= REMOTE_KINDS | STORAGE_RESPONSES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", MessageKind)
 @pytest.mark.parametrize("role", Role)
 def test_every_message_of_the_own_term_has_one_outcome(role: Role, kind: MessageKind) -> None:
@@ -105,6 +106,7 @@ def test_every_message_of_the_own_term_has_one_outcome(role: Role, kind: Message
         assert node.vote in (before.vote, 2 if kind is MessageKind.VOTE else before.vote)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(REMOTE_KINDS - TERMLESS_KINDS))
 @pytest.mark.parametrize("role", Role)
 def test_a_higher_term_makes_a_follower_except_in_a_pre_vote(role: Role, kind: MessageKind) -> None:
@@ -134,6 +136,7 @@ def test_a_refused_pre_vote_of_a_higher_term_teaches_the_term(role: Role) -> Non
     assert (driven.node.role, driven.node.term, driven.node.leader) == (FOLLOWER, term, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(REMOTE_KINDS - TERMLESS_KINDS))
 @pytest.mark.parametrize("role", Role)
 def test_a_lower_term_changes_nothing(role: Role, kind: MessageKind) -> None:

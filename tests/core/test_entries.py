@@ -65,6 +65,7 @@ def test_the_size_of_many_is_the_sum_of_their_sizes(items: list[Entry]) -> None:
     assert entries_bytes(items) == sum(map(entry_bytes, items))
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 20_000),
     st.lists(

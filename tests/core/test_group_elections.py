@@ -27,6 +27,7 @@ def group(*logs: tuple[int, ...] | None, **config: Any) -> Network:
     return network
 
 
+@pytest.mark.slow
 @both_modes
 @with_and_without_pre_vote
 @pytest.mark.parametrize(

@@ -111,6 +111,7 @@ def test_adding_to_a_full_window_is_refused(messages_max: int, bytes_max: int) -
     assert state(inflights) == (1, 1, True)
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 5),
     st.integers(1, 30),

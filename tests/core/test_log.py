@@ -308,6 +308,7 @@ def test_the_conflict_search_stops_at_the_compacted_part(
 # ---- appending ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("term", "index", "new", "commit", "matched", "committed", "expected_terms"),
     [
@@ -415,6 +416,7 @@ def test_commit_never_goes_beyond_the_log() -> None:
     assert log.committed == 2
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_appends_in_any_order_never_shorten_a_log_without_conflict(data: st.DataObject) -> None:
     """Any prefix, repetition and reordering of one leader's appends ends in its log."""

@@ -27,6 +27,7 @@ def test_array_headers_are_msgpacks(count: int) -> None:
     assert array_header(count) == msgpack.Packer().pack_array_header(count)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "items",
     [

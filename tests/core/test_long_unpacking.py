@@ -38,6 +38,7 @@ def test_long_strings_and_arrays_take_many_slices(value: list[Any]) -> None:
     assert len([*unpacking([msgpack.packb(value)], use_list=True)]) >= 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [

@@ -66,6 +66,7 @@ def only(item: object) -> Message:
 # Round trips --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(fuzz.batches())
 def test_messages_survive_the_round_trip(batch: list[tuple[int, Message]]) -> None:
     fuzz.check_messages_survive(batch)
@@ -84,6 +85,7 @@ def test_one_altered_part_decodes_or_is_refused(
         fuzz.check_messages_item([*item[:position], value, *item[position + 1 :]])
 
 
+@pytest.mark.slow
 @given(fuzz.batches(), st.binary(min_size=1, max_size=1))
 def test_one_altered_header_byte_decodes_or_is_refused(
     batch: list[tuple[int, Message]], byte: bytes
@@ -210,6 +212,7 @@ def test_a_context_is_bytes_and_not_empty(context: object) -> None:
     refused(item_of(head(flags=CONTEXT)), "context")
 
 
+@pytest.mark.slow
 def test_no_more_messages_are_taken_than_may_be_sent() -> None:
     assert len(messages_from_wire(item_of(head() * MESSAGES_MAX))) == MESSAGES_MAX
     refused(item_of(head() * (MESSAGES_MAX + 1)), f"more than {MESSAGES_MAX} messages")

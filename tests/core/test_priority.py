@@ -119,6 +119,7 @@ def test_the_preferred_node_wins_where_another_one_is_refused(
     assert network.leaders() == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", [None, 1, 2, 3])
 @pytest.mark.parametrize("priorities", [*permutations((0, 1, 2)), (0, 0, 5), (3, 3, 0)])
 @with_and_without_pre_vote

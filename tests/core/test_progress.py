@@ -205,6 +205,7 @@ def test_a_refusal_in_replicate_falls_back_to_match(
     assert item.flow_paused
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [PROBE, SNAPSHOT])
 @pytest.mark.parametrize(
     ("match", "next_index", "rejected", "hint", "expected", "expected_next"),
@@ -350,6 +351,7 @@ def test_an_append_for_the_commit_index_alone_must_move_it(
 # ---- whatever happens --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from("arpsmn"), st.integers(0, 12), st.integers(0, 12)), max_size=40

@@ -50,6 +50,7 @@ def logs(draw: st.DrawFn) -> tuple[list[int], list[int], int]:
     return leader, follower, draw(st.integers(0, shared))
 
 
+@pytest.mark.slow
 @PROPERTY
 @given(
     logs=logs(),
@@ -228,6 +229,7 @@ def after_simple(membership: Membership, changes: list[Change]) -> Membership | 
 # The modes ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @settings(PROPERTY, max_examples=10)
 @given(
     seed=st.integers(0, 1 << 16),
@@ -263,6 +265,7 @@ def test_every_mode_gives_the_same_logs_for_the_same_inputs(
 # Packing of appends ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @PROPERTY
 @given(
     sizes=st.lists(st.integers(0, 200), min_size=1, max_size=12),

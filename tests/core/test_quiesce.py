@@ -34,6 +34,7 @@ HEARTBEAT_RESPONSE = MessageKind.HEARTBEAT_RESPONSE
 QUIESCE = MessageKind.QUIESCE
 
 
+@pytest.mark.slow
 @both_modes
 @pytest.mark.parametrize("heartbeat_ticks", [1, 2, 3, 7])
 @pytest.mark.parametrize("count", [1, 2, 3, 5])

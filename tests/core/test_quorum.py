@@ -106,6 +106,7 @@ def test_an_empty_half_restrains_nothing() -> None:
     assert quorum_vote([(1,), ()], {}) is PENDING
 
 
+@pytest.mark.slow
 @given(indexes, indexes)
 def test_joint_index_is_the_minimum_of_the_halves(left: list[int], right: list[int]) -> None:
     joint = quorum_index([left, right])

@@ -27,16 +27,19 @@ from tests.core.support import entry, log_of
 # Round trips --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(fuzz.entries())
 def test_entries_survive_the_round_trip(entries: list[Entry]) -> None:
     fuzz.check_entries_survive(entries)
 
 
+@pytest.mark.slow
 @given(fuzz.memberships())
 def test_memberships_survive_the_round_trip(membership: Membership) -> None:
     fuzz.check_membership_survives(membership)
 
 
+@pytest.mark.slow
 @given(fuzz.snapshots)
 def test_snapshots_survive_the_round_trip(snapshot: Snapshot) -> None:
     fuzz.check_snapshot_survives(snapshot)
@@ -119,6 +122,7 @@ def test_a_joint_membership_with_everything_is_decoded() -> None:
     assert membership_to_wire(membership) == JOINT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("position", [0, 1, 2, 3, 5])
 @pytest.mark.parametrize(
     ("value", "text"),

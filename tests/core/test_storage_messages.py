@@ -422,6 +422,7 @@ def act_as_leader(driver: Calls, action: str, number: int, sender: int) -> None:
         driver.step(SNAPSHOT, leader, term=term, snapshot=snapshot)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(_ACTIONS), st.integers(0, 7)), max_size=60))
 def test_both_forms_lead_through_the_same_states(actions: list[tuple[str, int]]) -> None:

@@ -242,6 +242,7 @@ def test_a_gap_is_refused(first: int) -> None:
     assert marks(item) == (5, 1, 5, [5, 6])
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.sampled_from("atsx"), st.integers(0, 6), st.integers(1, 3)), max_size=40)
 )

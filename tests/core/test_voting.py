@@ -21,6 +21,7 @@ HEARTBEAT = MessageKind.HEARTBEAT
 APPEND = MessageKind.APPEND
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "log_term", "index", "vote", "rejected"),
     [

@@ -153,12 +153,14 @@ def test_every_message_has_a_sample() -> None:
     assert users == expected, "nothing else sends or receives on the channel"
 
 
+@pytest.mark.slow
 @each_sample
 def test_a_message_keeps_its_bytes(message: AdminMessage, packed: str) -> None:
     assert pack_item(message.item()).hex() == packed
     assert handled(type(message), unpack(bytes.fromhex(packed))) == [message]
 
 
+@pytest.mark.slow
 @each_sample
 def test_extra_fields_are_treated_as_in_released_versions(
     message: AdminMessage, packed: str

@@ -23,6 +23,7 @@ def paths_of(command: click.Command) -> Iterator[list[str]]:
         yield from ([name, *path] for path in paths_of(inner))
 
 
+@pytest.mark.slow
 @PROGRAMS
 def test_a_host_after_h_is_a_usage_error_in_any_place(program: click.Group, advice: str) -> None:
     for path in paths_of(program):
@@ -33,6 +34,7 @@ def test_a_host_after_h_is_a_usage_error_in_any_place(program: click.Group, advi
             assert advice in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [cli, main])
 def test_every_command_prints_its_help(program: click.Group) -> None:
     for path in paths_of(program):

@@ -142,6 +142,7 @@ def test_flags_reach_their_keys() -> None:
     assert keys == ["node.id", "raft.heartbeat_ticks"]
 
 
+@pytest.mark.slow
 def test_the_supervisor_side_loads_no_event_loop() -> None:
     code = (
         "import sys, rafterd.main, rafterd.supervisor.node\n"

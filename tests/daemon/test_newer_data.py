@@ -69,6 +69,7 @@ def test_a_spare_map_of_a_higher_level_is_not_taken_for_damaged(tmp_path: Path) 
     assert is_newer_data(caught.value)
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("constant", "refusal"),

@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 import rafterd
 from rafterd import public
 
@@ -22,6 +24,7 @@ def test_every_public_name_can_be_imported_and_has_a_contract() -> None:
         assert getattr(public, name).__doc__, name
 
 
+@pytest.mark.slow
 def test_the_library_loads_nothing_of_the_server() -> None:
     code = "import sys, rafterd.testing; rafterd.Node; "
     code += f"print({{*{OF_THE_SERVER}}} & {{*sys.modules}})"

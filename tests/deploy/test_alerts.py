@@ -28,6 +28,7 @@ def expect_firing(
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("label", ["cluster", "exported_cluster"])
 def test_evictions_silence_the_memory_alert_only_in_their_own_cluster(
     tmp_path: Path, label: str
@@ -69,6 +70,7 @@ def test_only_lasting_lag_raises_an_alert(tmp_path: Path) -> None:
     expect_firing(tmp_path, series, "RafterReplicaLagging", ["slow"])
 
 
+@pytest.mark.slow
 def test_memory_that_neither_data_nor_clients_explain_raises_an_alert(tmp_path: Path) -> None:
     nodes = {"empty": (99, 0, 0), "full": (999, 800, 0), "busy": (385, 4, 300), "leak": (385, 4, 0)}
     series = {

@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 
 from rafterd.config.loading import load_config
@@ -39,6 +40,7 @@ class Api(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps({"metadata": {"labels": labels}}).encode())
 
 
+@pytest.mark.slow
 def test_the_init_container_writes_the_zone_of_its_machine(tmp_path: Path) -> None:
     make_authority(tmp_path, "test", 1)
     (tmp_path / "token").write_text("t")

@@ -57,6 +57,7 @@ def test_the_other_units_verify_without_warnings(tmp_path: Path) -> None:
     assert (result.returncode, result.stdout + result.stderr) == (0, "")
 
 
+@pytest.mark.slow
 @needs_systemd_analyze
 @pytest.mark.parametrize(
     ("name", "disk"),

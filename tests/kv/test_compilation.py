@@ -21,6 +21,7 @@ def test_an_interpreted_process_says_why() -> None:
         assert describe().startswith("interpreted: ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("switch", ["0", "1"])
 def test_the_report_matches_the_loaded_modules(
     switch: str, monkeypatch: pytest.MonkeyPatch

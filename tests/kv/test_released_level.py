@@ -87,6 +87,7 @@ def test_the_released_levels_have_exactly_their_features():
     assert released(feature_levels()) == stored("features"), "use the unreleased level"
 
 
+@pytest.mark.slow
 def test_a_new_option_needs_the_unreleased_level():
     unreleased = " ".join(line for line, level in OPTIONS.items() if level > RELEASED_LEVEL)
     new = keywords() - {*stored("keywords"), *unreleased.split()}

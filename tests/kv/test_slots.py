@@ -50,6 +50,7 @@ def test_an_empty_or_unclosed_hash_tag_is_ignored() -> None:
     assert slot_of(b"{a") != slot_of(b"a")
 
 
+@pytest.mark.slow
 @given(st.integers(1, SLOT_COUNT))
 def test_ranges_cover_every_slot_once_and_evenly(groups: int) -> None:
     ranges = slot_ranges(groups)

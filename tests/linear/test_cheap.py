@@ -308,6 +308,7 @@ def _final(history: History) -> Any:
     return dict(state) if isinstance(model, Batch) else state
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["phantom_value", "value_from_the_future", "failed_write_seen", "lost_append",
              "duplicate_append", "reordered_appends", "torn_lists", "stale_list"],

@@ -47,6 +47,7 @@ def test_valid_histories_pass(sound_files: list[Path]) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PLANTERS)
 def test_planted_anomalies_fail_from_a_file_as_well(name: str, tmp_path: Path) -> None:
     code, lines = run(saved(tmp_path / "h", plant(name, Random(name))))

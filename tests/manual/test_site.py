@@ -48,6 +48,7 @@ def test_the_site_is_ordered_by_what_readers_do():
     assert [*map(list, sections)] == [["Using"], ["Operating"], ["Embedding"], ["Internals"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("link", ["gone.md", "../gone.py", "#gone", "README.md#gone", "gone.png"])
 def test_a_broken_link_fails_the_build(tmp_path, link):
     with pytest.raises(Abort):
@@ -63,6 +64,7 @@ def test_a_page_that_is_written_for_github_keeps_its_links_and_tables(tmp_path):
     assert "hello" in (tmp_path / "site/repository/example.py.html").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("node") is None, reason="node is not installed")
 def test_the_search_finds_names_as_the_pages_write_them(tmp_path):
     names = ["client.listen", "--full-every", "loading:1"]

@@ -68,6 +68,7 @@ def test_a_finding_is_reported_in_one_line(violation: str, seen: str) -> None:
     assert headline(violation) == seen
 
 
+@pytest.mark.slow
 def test_a_verdict_counts_the_seeds_to_the_first_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

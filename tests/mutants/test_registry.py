@@ -23,6 +23,7 @@ def codes_of(mutant: Mutant) -> list[CodeType]:
     return [changed_code(change)[0].__code__ for change in mutant.changes]
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @each_mutant
 def test_a_mutant_changes_the_product_and_leaves_it_as_it_was(mutant: Mutant) -> None:
@@ -34,6 +35,7 @@ def test_a_mutant_changes_the_product_and_leaves_it_as_it_was(mutant: Mutant) ->
     assert [function.__code__ for function in functions] == before
 
 
+@pytest.mark.slow
 @each_mutant
 def test_only_what_is_shipped_is_changed(mutant: Mutant) -> None:
     rooms = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
@@ -55,6 +57,7 @@ def is_for_the_simulator(mutant: Mutant) -> bool:
     return isinstance(judge, Sim) or all(test.startswith("tests/sim/") for test in judge.tests)
 
 
+@pytest.mark.slow
 @each_mutant
 def test_the_check_of_each_mutant_exists(mutant: Mutant) -> None:
     judge = mutant.judge

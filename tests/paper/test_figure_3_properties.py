@@ -151,6 +151,7 @@ def test_election_safety(seed: int) -> None:
         assert leaders.setdefault(seen.term, seen.node) == seen.node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_leader_append_only(seed: int) -> None:
     """Figure 3, Leader Append-Only: as long as it leads, a node's log only grows at its end."""
@@ -161,6 +162,7 @@ def test_leader_append_only(seed: int) -> None:
         logs[seen.node, seen.term] = seen.log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_log_matching(seed: int) -> None:
     """Figure 3, Log Matching: the same index and term mean the same entry and the same past.

@@ -15,6 +15,7 @@ from tests.paper.support import PLAIN, TIMEOUT_TICKS, Cluster, group
 # ---- how timeouts are drawn
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE], ids=lambda role: role.name)
 def test_election_timeouts_are_uniform_over_a_fixed_interval(role: Role) -> None:
     """Thesis 3.4: each one is drawn anew, from the base timeout to just below twice that."""
@@ -50,6 +51,7 @@ def test_a_node_waits_exactly_as_long_as_it_has_drawn(role: Role) -> None:
     assert waited == set(range(TIMEOUT_TICKS, 2 * TIMEOUT_TICKS))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE], ids=lambda role: role.name)
 def test_usually_one_node_times_out_alone(role: Role) -> None:
     """Thesis 3.4: in less than 30 % of the rounds two of five time out at the same tick."""
@@ -98,6 +100,7 @@ def elect(size: int, seed: int) -> tuple[int, int]:
     raise AssertionError("no leader after a thousand ticks")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 4, 5])
 def test_votes_are_rarely_split(size: int) -> None:
     """Thesis 3.4: randomized timeouts make the first election the last one, as a rule."""
@@ -106,6 +109,7 @@ def test_votes_are_rarely_split(size: int) -> None:
     assert 0 < split < 0.3 * seeds
 
 
+@pytest.mark.slow
 def test_a_split_vote_is_resolved_by_further_terms() -> None:
     """Thesis 3.4: however often votes are split, a leader comes, within a few timeouts."""
     ticks = [elect(5, seed)[1] for seed in range(300)]

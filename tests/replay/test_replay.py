@@ -33,6 +33,7 @@ def assert_passes(path: Path) -> None:
     assert result.is_passed, result.failure
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", files(OURS), ids=lambda path: f"{path.parent.name}-{path.stem}")
 def test_our_transcripts_pass(path: Path) -> None:
     assert_passes(path)

@@ -77,6 +77,7 @@ def filled(alignment: int, steps: list[Step], pages: int = 1) -> tuple[Fragmente
     return buffer, expected
 
 
+@pytest.mark.slow
 @given(MODES, STEPS)
 def test_the_buffers_of_any_steps_are_the_concatenation(
     mode: tuple[int, int], steps: list[Step]
@@ -140,6 +141,7 @@ def test_an_empty_buffer_has_nothing_to_write(alignment: int) -> None:
 # ---- aligned memory --------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.sampled_from([512, PAGE]), STEPS)
 def test_aligned_buffers_begin_and_end_on_the_alignment(alignment: int, steps: list[Step]) -> None:
     buffer, _ = filled(alignment, steps, 2)

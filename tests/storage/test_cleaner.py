@@ -119,6 +119,7 @@ class GuardedFiles(FakeFileSystem):
         self.left.append(sequence)
 
 
+@pytest.mark.slow
 def test_segments_leave_oldest_first_and_only_when_a_durable_mark_has_excluded_them() -> None:
     files = GuardedFiles()
     _, manager = on_fake_disk(files)
@@ -293,6 +294,7 @@ def test_the_cleaner_copies_nothing_from_an_obsolete_segment() -> None:
     assert cleaner.drafts(1, [GroupLogState(1, 0), GroupLogState(2, 0)]) == []
 
 
+@pytest.mark.slow
 def test_one_job_describes_a_bounded_number_of_groups() -> None:
     _, manager = on_fake_disk(segment_bytes=4 << 20)
     manager.begin([])
@@ -347,6 +349,7 @@ def test_one_idle_group_never_pins_the_log(
     assert worst <= 3, f"twice the live bytes and {worst:.2f} segments, {worst_at}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "entries_each"), [(700, 0), (300, 1), (1000, 3)])
 def test_rewriting_an_idle_log_terminates(count: int, entries_each: int) -> None:
     _, manager = on_fake_disk()

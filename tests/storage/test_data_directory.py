@@ -144,6 +144,7 @@ def test_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
         DataDirectory.acquire(tmp_path / "n1")
 
 
+@pytest.mark.slow
 def test_second_process_is_refused_and_the_holder_is_named(tmp_path: Path) -> None:
     process = spawn(HOLD, tmp_path / "n1")
     try:
@@ -163,6 +164,7 @@ def test_second_holder_in_the_same_process_is_refused(tmp_path: Path) -> None:
     DataDirectory.acquire(tmp_path / "n1").release()
 
 
+@pytest.mark.slow
 def test_killed_holder_leaves_no_lock_behind(tmp_path: Path) -> None:
     process = spawn(HOLD, tmp_path / "n1")
     process.kill()
@@ -170,6 +172,7 @@ def test_killed_holder_leaves_no_lock_behind(tmp_path: Path) -> None:
     DataDirectory.acquire(tmp_path / "n1").release()
 
 
+@pytest.mark.slow
 def test_forked_child_holds_the_lock_after_its_parent_is_gone(tmp_path: Path) -> None:
     process = spawn(FORK, tmp_path / "n1")
     assert process.wait() == 0

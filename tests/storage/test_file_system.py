@@ -96,6 +96,7 @@ def test_opening_an_existing_file_keeps_its_contents(volume: Volume) -> None:
     assert volume.read("file") == b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "flags", "expected"),
     [

@@ -19,6 +19,7 @@ NUMBERS = st.one_of(st.integers(0, 20), st.integers(0, LARGEST))
 METADATA = GroupMetadata(10, 2, ((7, FIRST), (12, SECOND)), 11, 3)
 
 
+@pytest.mark.slow
 @given(NUMBERS, NUMBERS, st.sets(NUMBERS, max_size=5), NUMBERS, NUMBERS)
 def test_metadata_round_trips(
     base_index: int, base_term: int, indexes: set[int], snapshot_index: int, snapshot_term: int

@@ -99,6 +99,7 @@ def test_a_stored_identity_replaces_the_previous_one(tmp_path: Path) -> None:
     assert load(tmp_path / "n1") == moved
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_detected_or_harmless(tmp_path: Path) -> None:
     created = load(tmp_path / "n1")
     path = tmp_path / "n1/identity"

@@ -233,6 +233,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_any_sequence_of_changes_equals_a_plain_dict(
     steps: list[tuple[str, int, int, int]],
@@ -274,6 +275,7 @@ def test_any_sequence_of_changes_equals_a_plain_dict(
         check(index, model)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.integers(-4, 3), st.integers(1, 5), st.integers(0, 2)), max_size=40),
 )

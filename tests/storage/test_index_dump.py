@@ -92,6 +92,7 @@ def test_dump_of_a_segment_without_records_is_a_dump() -> None:
     assert found.sections == {}
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_dumps_of_any_history_equal_their_indexes(steps: list[Step]) -> None:
     for sequence, index in History(steps).indexes().items():

@@ -101,6 +101,7 @@ def lose_layout(wal: Path) -> None:
 LOSSES = [empty, lose_segments, shutil.rmtree, lose_shard, lose_layout]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lose", LOSSES)
 @pytest.mark.parametrize("shards", [2, 3])
 def test_node_that_lost_a_log_is_refused_and_told_what_to_do(
@@ -205,6 +206,7 @@ def test_index_that_outlived_its_old_segment_proves_nothing(log: Path) -> None:
     assert find_loss(REAL_FILE_SYSTEM, log / "wal") is None
 
 
+@pytest.mark.slow
 def test_no_crash_leaves_what_looks_like_a_loss() -> None:
     """A roll, the index of the sealed segment, and segments on their way out: in that order."""
 
@@ -271,6 +273,7 @@ def second_start(left: FakeFileSystem) -> Identity:
     return identity
 
 
+@pytest.mark.slow
 def test_first_start_that_was_killed_anywhere_is_durable_after_the_next() -> None:
     for stop_at in range(1, operations_of_first_start() + 1):
         files = FakeFileSystem(is_journaled=False)
@@ -284,6 +287,7 @@ def test_first_start_that_was_killed_anywhere_is_durable_after_the_next() -> Non
         assert start(path, files=files.crash(CrashMode.LOST)) == identity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "method",
     ["open", "pwritev", "allocate", "sync_data", "sync_directory", "make_directory", "rename",

@@ -114,6 +114,7 @@ def test_a_managers_log_verifies_at_any_time(tmp_path: Path, seed: int, *, is_di
     assert verify(tmp_path).damages == []
 
 
+@pytest.mark.slow
 def test_the_generated_histories_hold_records_of_every_kind(tmp_path: Path) -> None:
     kinds = set()
     for seed in range(3):

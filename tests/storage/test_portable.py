@@ -56,6 +56,7 @@ def passes(program, *arguments):
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("starts", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_nodes_replicate_and_serve_a_client(tmp_path_factory, starts):
     program = """
@@ -131,6 +132,7 @@ assert portable.peer_user(Connection()) == 501
     passes(FULL_SYNC + program, tmp_path)
 
 
+@pytest.mark.slow
 def test_the_server_says_that_it_needs_linux(tmp_path):
     done = run("from rafterd.main import main; main()", "--data-dir", tmp_path / "data")
     assert (done.returncode, "the server needs Linux" in done.stderr) == (1, True), done.stderr

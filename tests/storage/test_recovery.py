@@ -70,6 +70,7 @@ def small(tmp_path: Path) -> Iterator[SmallLog]:
 # Whole logs.
 
 
+@pytest.mark.slow
 @given(STEPS, st.integers(0, 7))
 def test_any_history_is_recovered_from_scans_dumps_or_both(steps: list[Step], dropped: int) -> None:
     history = History(steps)
@@ -176,6 +177,7 @@ def test_tail_lost_from_any_byte_is_cut_at_its_record(small: SmallLog) -> None:
         small.check_torn(image, small.whole_records(image))
 
 
+@pytest.mark.slow
 def test_any_512_byte_pieces_of_the_last_job_may_be_missing(tmp_path: Path) -> None:
     small = SmallLog(tmp_path / "log", last_payload_bytes=300)
     start = small.bounds[small.whole][0]

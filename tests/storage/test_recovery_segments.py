@@ -143,6 +143,7 @@ def test_segment_with_a_bad_header_damages_the_shard(tmp_path: Path, which: int,
     assert reason_of(tmp_path) == f"{paths[which]}, offset 0: the segment's header is damaged"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", [0, 1, 2])
 def test_header_flipped_at_any_byte_that_counts_damages_the_shard(
     tmp_path: Path, which: int

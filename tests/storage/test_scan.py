@@ -110,6 +110,7 @@ def jobs() -> TwoJobs:
 # What is whole.
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_scans_of_any_history_find_what_was_written(steps: list[Step]) -> None:
     history = History(steps)
@@ -126,6 +127,7 @@ def test_scans_of_any_history_find_what_was_written(steps: list[Step]) -> None:
             assert said_by(sealed) == said_by(last) == expected
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([0, 50, 5_000, 16_300, 16_384, 20_000, 40_000]), max_size=8))
 def test_records_of_any_size_are_found_whatever_is_read_at_once(sizes: list[int]) -> None:
     records = placed(

@@ -5,6 +5,7 @@ same state as to apply every record; also when the oldest segments are gone, who
 rewritten before.
 """
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -179,6 +180,7 @@ def test_commit_index_outside_of_the_log_is_a_fault_of_the_whole_log() -> None:
     assert "commit index 0, but its log begins after 10 and ends at 10" in str(state.fault())
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_absorbed_sections_of_any_history_are_what_its_records_say(steps: list[Step]) -> None:
     history = History(steps)
@@ -187,6 +189,7 @@ def test_absorbed_sections_of_any_history_are_what_its_records_say(steps: list[S
     assert found == history.contents()
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_state_that_was_written_live_is_what_is_recovered(steps: list[Step]) -> None:
     history = History(steps)
@@ -202,6 +205,7 @@ def mostly_cleaning(step: Step) -> list[Step]:
     return [step, (12, 1, 0, 1), (15, 1, 1, 1)]
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.integers(0, 10), st.integers(1, 3), st.integers(0, 4), st.integers(1, 4)))
 )

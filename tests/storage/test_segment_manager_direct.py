@@ -74,6 +74,7 @@ def test_direct_jobs_are_whole_blocks_and_need_no_sync() -> None:
     manager.close()
 
 
+@pytest.mark.slow
 def test_log_that_ends_anywhere_in_a_segment_can_go_on_directly() -> None:
     for missing in range(8, 4200, 40):
         files, manager = on_fake_disk()

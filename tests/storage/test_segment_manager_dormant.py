@@ -113,6 +113,7 @@ def test_a_large_first_entry_waits_for_space(entry_bytes: int) -> None:
     assert all_entries(log_of(reopened(files, manager), 1)) == added
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_a_crash_at_any_step_of_shrinking_and_growing_loses_nothing(is_direct: bool) -> None:
     options = {"segment_bytes": FULL_BYTES, "is_direct": is_direct}

@@ -318,6 +318,7 @@ def test_log_that_nobody_needs_has_no_oldest_group() -> None:
 # On a real disk, with two threads.
 
 
+@pytest.mark.slow
 def test_owner_begins_reads_and_completes_while_the_flusher_runs(tmp_path: Path) -> None:
     manager = open_manager(tmp_path, tail_bytes_max=5000)
     to_run: SimpleQueue[WriteJob | None] = SimpleQueue()

@@ -60,6 +60,7 @@ def test_a_purge_leaves_no_obsolete_record_and_is_not_repeated_without_new_ones(
     assert all_entries(log_of(manager, 2)) == KEPT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", CrashMode)
 def test_a_crash_at_any_step_of_a_purge_loses_nothing(mode: CrashMode) -> None:
     for steps in itertools.count(1):

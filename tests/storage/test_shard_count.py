@@ -423,6 +423,7 @@ def test_disk_without_room_for_a_copy_is_refused_before_anything_is_made(
     assert contents(path, start(path, 3, filled), filled) == MODEL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", sorted(SPACE))
 @pytest.mark.parametrize("nth", range(1, 6))
 def test_a_disk_that_fills_meanwhile_reports_the_space_needed(

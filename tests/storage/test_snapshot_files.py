@@ -32,6 +32,7 @@ def write(files: FakeFileSystem, name: str, *pieces: bytes) -> Path:
     return files.base / name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("length", [0, 1, 15, 16, 17, 31, 32, 33, 48, 100])
 @pytest.mark.parametrize("piece_bytes", [1, 7, 16, 17, 100])
 def test_any_length_in_any_pieces_is_read_back_in_chunks(length: int, piece_bytes: int) -> None:
@@ -106,6 +107,7 @@ def test_a_manifest_may_be_written_over_itself_and_is_durable_then() -> None:
     assert len(files.calls("sync_data")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("position", range(len(DATA)))
 def test_every_flipped_byte_is_detected_before_its_chunk_is_yielded(position: int) -> None:
     files = FakeFileSystem()

@@ -247,6 +247,7 @@ WHOLE_BODY = encode_manifest(manifest_of())[HEADER_BYTES:]
 CHANGES = st.tuples(st.integers(0, len(WHOLE_BODY) - 1), st.integers(0, 255))
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(CHANGES, min_size=1, max_size=3))
 def test_altered_bodies_cause_no_crash(changes: list[tuple[int, int]]) -> None:

@@ -264,6 +264,7 @@ def test_every_byte_of_a_draft_that_flips_is_noticed() -> None:
         assert read_all(files, receiver.info) == contents(10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tail", [b"", b"x", bytes(CHUNK_BYTES), bytes(100)])
 @pytest.mark.parametrize("length", [0, 1, 15, 16, 17, 39, 40])
 def test_sizes_are_not_believed(length: int, tail: bytes) -> None:
@@ -383,6 +384,7 @@ def go_on(files: FakeFileSystem) -> None:
     receiver.finish()
 
 
+@pytest.mark.slow
 def test_a_transfer_completes_after_a_second_power_cut() -> None:
     """At every operation; and what the third publishes survives the next power cut."""
     step = 1

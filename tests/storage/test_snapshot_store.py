@@ -543,6 +543,7 @@ def damaged_and_replaced(files: FakeFileSystem) -> set[int]:
     return damaged
 
 
+@pytest.mark.slow
 def test_crash_while_a_damaged_one_is_replaced_never_hides_the_damage() -> None:
     """Either the replacement is whole in its place, or the damage is still reported."""
     step = 1

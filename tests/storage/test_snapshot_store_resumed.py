@@ -173,6 +173,7 @@ def receive_in_lives(files: FakeFileSystem) -> None:
     receive(open_store(files, files.base), 20)
 
 
+@pytest.mark.slow
 def test_a_transfer_completes_after_power_cuts_in_three_attempts() -> None:
     """Before it 10 is there, and after it 20; what is between is of no account."""
     step = 1

@@ -92,6 +92,7 @@ def test_files_follow_one_another() -> None:
         writer.write("state", b"x")
 
 
+@pytest.mark.slow
 def test_number_of_files_is_bounded() -> None:
     writer = writer_on(FakeFileSystem(is_journaled=False))
     for number in range(FILES_MAX):

@@ -34,6 +34,7 @@ def test_a_process_begins_in_its_directory(tmp_path: Path) -> None:
     assert path.read_text().startswith(f"{tmp_path}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [0, 1, 78])
 def test_an_exit_code_is_reported(code: int) -> None:
     assert warm.run(PROGRAM, "exit", str(code)).returncode == code

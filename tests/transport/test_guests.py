@@ -187,6 +187,7 @@ def test_a_guest_notices_a_node_that_has_lost_its_data() -> None:
     run("uvloop", main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "lane", "number", "is_accepted"),
     [

@@ -55,6 +55,7 @@ hellos = st.builds(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(hellos)
 def test_a_hello_is_read_as_it_was_written(hello: Hello) -> None:
     assert decode_hello(encode_hello(hello)) == hello
@@ -69,6 +70,7 @@ def test_any_bytes_give_a_handshake_error(data: bytes) -> None:
             decode(data)
 
 
+@pytest.mark.slow
 @given(hellos, st.data())
 def test_a_damaged_hello_is_a_hello_or_a_handshake_error(hello: Hello, data: st.DataObject) -> None:
     damaged = bytearray(encode_hello(hello))
@@ -86,6 +88,7 @@ def test_a_damaged_hello_is_a_hello_or_a_handshake_error(hello: Hello, data: st.
 values = st.none() | st.booleans() | st.integers(-5, 70000) | st.floats() | st.text() | st.binary()
 
 
+@pytest.mark.slow
 @given(st.lists(values | st.lists(values), max_size=15))
 def test_any_fields_behind_the_magic_give_a_hello_or_a_handshake_error(fields: list[Any]) -> None:
     payload = msgpack.packb(["rafter", 1, *fields])

@@ -148,6 +148,7 @@ def test_the_queue_for_one_destination_is_limited(loop_kind: str, edge: int) -> 
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
 def test_the_queues_for_all_shards_of_a_node_are_limited(loop_kind: str, edge: int) -> None:
@@ -166,6 +167,7 @@ def test_the_queues_for_all_shards_of_a_node_are_limited(loop_kind: str, edge: i
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_what_waits_for_a_node_is_bounded_however_much_was_posted_before(loop_kind: str) -> None:
     async def main() -> None:
@@ -197,6 +199,7 @@ async def held(peer: Peer, node: int, size: int) -> None:
     await eventually(lambda: budget.held_bytes == size)
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
 def test_the_unfinished_frames_of_a_node_are_limited(loop_kind: str, edge: int) -> None:
@@ -229,6 +232,7 @@ def test_the_unfinished_frames_of_a_node_are_limited(loop_kind: str, edge: int) 
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
 def test_unfinished_handshakes_are_limited(loop_kind: str, edge: int) -> None:
@@ -251,6 +255,7 @@ def test_unfinished_handshakes_are_limited(loop_kind: str, edge: int) -> None:
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
 def test_the_total_of_connections_is_limited(loop_kind: str, edge: int) -> None:

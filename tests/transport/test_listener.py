@@ -56,6 +56,7 @@ REFUSALS: list[tuple[str, str, dict[str, Any]]] = [
 ]
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize(("code", "text", "changes"), REFUSALS, ids=[row[0] for row in REFUSALS])
 def test_a_peer_that_does_not_belong_here_is_told_why_counted_and_logged_once(

@@ -16,6 +16,7 @@ def test_another_name_is_an_attribute_error() -> None:
         _ = rafter_transport.Nonsense
 
 
+@pytest.mark.slow
 def test_no_event_loop_is_loaded_before_a_public_name_is_asked_for() -> None:
     program = (
         "import sys, rafter_transport.ring_pair\n"

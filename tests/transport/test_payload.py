@@ -30,6 +30,7 @@ items = st.recursive(
 
 
 # Many items or deep ones, not both: to draw them costs a hundred times what is tested.
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(list(Channel)),

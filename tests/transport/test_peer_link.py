@@ -62,6 +62,7 @@ async def next_dial(server: RawServer) -> RawPeer:
     return peer
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("reason", WRONG_ANSWERS)
 def test_a_wrong_answer_ends_the_try_and_the_next_one_may_succeed(

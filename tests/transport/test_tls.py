@@ -50,6 +50,7 @@ async def until_received(peer: Peer, text: bytes) -> None:
     await peer.recorder.until(lambda: text in peer.recorder.of(Channel.RAFT))
 
 
+@pytest.mark.slow
 @every_loop
 def test_nodes_with_certificates_of_one_authority_exchange_items(
     loop_kind: str, authority: Authority
@@ -97,6 +98,7 @@ REASONS = {
 }
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("kind", REFUSED_DIALLERS)
 def test_a_dialler_that_is_not_the_node_it_says_is_refused_counted_and_logged_once(
@@ -131,6 +133,7 @@ REFUSED_ACCEPTORS = {
 }
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("kind", REFUSED_ACCEPTORS)
 def test_an_acceptor_that_is_not_the_node_that_was_dialled_hears_no_hello(
@@ -301,6 +304,7 @@ def test_a_hello_in_the_same_bytes_as_the_end_of_tls_is_taken(
 # -- reloading -------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @every_loop
 def test_new_connections_use_the_new_certificates_and_open_ones_stay(
     loop_kind: str, authority: Authority
@@ -412,6 +416,7 @@ SPOILS = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("spoil", "text"), SPOILS, ids=[row[0].__name__ for row in SPOILS])
 def test_files_that_cannot_be_used_are_named_and_the_old_ones_stay_in_use(
     authority: Authority, spoil: Callable[[Authority, TlsFiles], None], text: str
@@ -477,6 +482,7 @@ def test_peers_without_an_authority_are_a_programming_error(authority: Authority
         PeerTls(1, authority.files("node-1")._replace(ca=None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("names", "is_node"),
     [

@@ -46,6 +46,7 @@ def test_both_ends_know_each_other_after_the_handshake(
     assert server.outgoing() == b"", "no tickets: nothing follows the handshake"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 16384, 16385, 1_000_000])
 def test_encrypted_data_arrives_however_it_is_split(
     ends: tuple[TlsSession, TlsSession], size: int

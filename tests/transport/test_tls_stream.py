@@ -214,6 +214,7 @@ def test_a_connection_may_be_closed_before_its_handshake(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("beginning", [b"", b"\x16", b"\x16\x03\x01\x10\x00abc"])
 def test_a_slow_handshake_is_aborted_and_reported(
@@ -334,6 +335,7 @@ def test_a_changed_byte_ends_the_connection_and_nothing_is_sent_after_it(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("is_announced", [True, False])
 def test_after_the_end_of_the_peers_half_answers_still_go_out(
@@ -362,6 +364,7 @@ def test_after_the_end_of_the_peers_half_answers_still_go_out(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("is_announced", [True, False])
 def test_a_protocol_that_does_not_object_is_closed_at_the_end(
@@ -384,6 +387,7 @@ def test_a_protocol_that_does_not_object_is_closed_at_the_end(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_client_that_does_not_read_pauses_the_protocol(
     loop_kind: str, authority: Authority
@@ -435,6 +439,7 @@ async def waiting_clients(server: Server, context: ssl.SSLContext, count: int) -
     return clients
 
 
+@pytest.mark.slow
 @every_loop
 def test_hellos_that_arrive_together_take_turns_and_silent_clients_take_none(
     loop_kind: str, authority: Authority
@@ -455,6 +460,7 @@ def test_hellos_that_arrive_together_take_turns_and_silent_clients_take_none(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_client_is_served_while_later_hellos_wait_and_those_that_left_cost_nothing(
     loop_kind: str, authority: Authority

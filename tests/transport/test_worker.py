@@ -373,6 +373,7 @@ class History:
 STEPS = st.lists(st.sampled_from(["push", "push_eventually", "cancel", "process", "turn"]))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 4), STEPS)
 def test_whatever_is_done_nothing_is_lost_doubled_reordered_or_above_the_capacity(
     capacity: int, steps: list[str]

@@ -70,7 +70,6 @@ def assert_loading(port: int) -> None:
         client.get("key:0")
 
 
-@pytest.mark.quick
 def test_clients_can_only_administer_until_a_restore_is_finished(tmp_path: Path) -> None:
     backup = write_backup(tmp_path / "backup")
     with running_cluster(tmp_path, 1, shards=2, groups=2) as cluster, ThreadPoolExecutor() as pool:

@@ -16,8 +16,6 @@ from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 KEYS = [b"cached %d" % number for number in range(20)]
 WRITES = scaled(100, 300)
 

@@ -109,7 +109,6 @@ def test_a_write_runs_when_its_own_pipeline_has_ended_the_pause(node):
         assert client.reply() == client.reply() == b"+OK\r\n"
 
 
-@pytest.mark.quick
 def test_the_id_of_a_client_at_another_node_names_nobody(three_nodes):
     with ExitStack() as stack:
         clients = [stack.enter_context(RawClient(node.client_port)) for node in three_nodes]

@@ -26,8 +26,6 @@ from tests.cluster.status import wait_until_connected
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 SECONDS_MAX = 10.0
 TCP_ESTABLISHED = "01"
 

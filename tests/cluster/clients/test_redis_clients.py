@@ -17,8 +17,6 @@ from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 RUN_SECONDS_MAX = 60
 
 

@@ -16,8 +16,6 @@ from tests.support.ports import free_ports
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 FIND_MASTER = (b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"jobs")
 
 

@@ -5,7 +5,6 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -44,7 +43,6 @@ class Worker(threading.Thread):
             self.taken.append(element)
 
 
-@pytest.mark.quick
 def test_each_element_is_given_once_while_a_leader_is_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=4) as cluster:
         one, other, victim = cluster[1], cluster[2], cluster[3]

@@ -10,8 +10,6 @@ from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.manual import blocks
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(scope="module")
 def client(module_path):

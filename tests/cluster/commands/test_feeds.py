@@ -373,7 +373,6 @@ def test_consumers_miss_nothing_through_kills_and_resharding(tmp_path):
             running.result()
 
 
-@pytest.mark.quick
 def test_watch_continues_after_a_failover_and_drops_its_feed(tmp_path):
     with running_cluster(tmp_path, groups=1) as cluster:
         leader = cluster[cluster.leader_of(1)]

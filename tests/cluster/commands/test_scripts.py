@@ -19,8 +19,6 @@ from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 GROUPS = 2
 ANSWER_SECONDS = 100.0
 SINGLE_GROUP = ("{a}1", "{a}2")

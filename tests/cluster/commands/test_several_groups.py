@@ -29,7 +29,6 @@ def two_nodes(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.quick
 def test_scanning_every_primary_returns_every_key_once(two_nodes: Cluster) -> None:
     """Earlier tests asked cluster clients for single keys, and the node's port for all."""
     for node in two_nodes:

@@ -9,8 +9,6 @@ from tests.cluster.kit import Cluster
 from tests.support.raw_client import RawClient, request
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize(

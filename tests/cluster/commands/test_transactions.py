@@ -12,8 +12,6 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 CLIENTS = 8
 ROUNDS = scaled(8, 25)
 

@@ -15,8 +15,6 @@ from tests.cluster.workload import connect
 from tests.support.scale import scaled
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 ACCOUNTS = 12
 START = 100
 CLIENTS = 4

@@ -5,7 +5,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 import redis
 
 from rafter_kv.slots import group_by_slot, slot_of
@@ -38,7 +37,6 @@ def _verify(node: Node) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
 
 
-@pytest.mark.quick
 def test_a_torn_last_record_is_cut_at_start(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, shards=1, groups=1) as cluster:
         node = cluster[1]

@@ -67,7 +67,6 @@ def test_one_node_finds_every_acknowledged_write_after_kill_minus_nine(tmp_path:
             assert missing_writes(cluster[1].client_port, everything) == []
 
 
-@pytest.mark.quick
 def test_a_killed_shard_is_restarted_and_loses_nothing(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, shards=2, groups=4) as cluster:
         node = cluster[1]

@@ -104,7 +104,6 @@ def lead_and_read(cluster: Cluster, groups: int, written: dict[str, str]) -> lis
     return missing_writes(cluster[AWAY].client_port, written)
 
 
-@pytest.mark.quick
 def test_a_follower_that_was_away_gets_the_snapshot_and_catches_up_under_load(
     tmp_path: Path,
 ) -> None:

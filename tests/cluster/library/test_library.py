@@ -136,7 +136,6 @@ def test_a_killed_program_loses_nothing_and_rejoins(
     assert [program.stop() for program in programs] == [0, 0, 0]
 
 
-@pytest.mark.quick
 def test_a_paused_program_serves_no_stale_reads(programs: list[Program]) -> None:
     assert int(programs[0].ask("1")) == 1
     for number, silent in enumerate(programs):

@@ -117,7 +117,6 @@ def test_redis_cli_finds_the_hot_key(cluster: Cluster, client: Any) -> None:
     assert b"{a}hot" in output.split(b"hot key found with counter")[1]
 
 
-@pytest.mark.quick
 def test_a_volatile_policy_refuses_writes_when_no_key_has_a_deadline(client: Any) -> None:
     client.config_set("maxmemory-policy", "volatile-ttl", "notify-keyspace-events", "Ee")
     starts = [50]

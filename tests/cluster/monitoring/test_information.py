@@ -13,8 +13,6 @@ from tests.cluster.workload import connect
 from tests.support.redis_server import running_redis_cluster
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 COMMANDS = """
 SET a 1
 SET a 2 GET

@@ -10,8 +10,6 @@ from tests.cluster.kit import HOST, Cluster
 from tests.support import warm
 from tests.support.ports import free_ports
 
-pytestmark = pytest.mark.quick
-
 RUN_SECONDS_MAX = 30
 
 

@@ -12,8 +12,6 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.support.raw_client import RawClient
 from tests.support.waiting import wait_for
 
-pytestmark = pytest.mark.quick
-
 
 @pytest.fixture(scope="module")
 def node(module_path: Path) -> Iterator[Cluster]:

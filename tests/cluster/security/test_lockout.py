@@ -69,7 +69,6 @@ def test_a_reset_needs_no_quorum_reaches_all_nodes_and_is_never_repeated(
         assert not any(permissions(node, each) for node in cluster for each in (later, "first"))
 
 
-@pytest.mark.quick
 def test_a_reset_in_the_wrong_directory_says_what_to_name(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, ["reset-default-user", "--data-dir", str(tmp_path)])
     assert result.exit_code == 1

@@ -17,8 +17,6 @@ from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.modes import CLUSTER_MODE
 from tests.support import warm
 
-pytestmark = pytest.mark.quick
-
 SECRET = "open-s3same"
 NO_RETRY = Retry(NoBackoff(), 0)
 

@@ -75,7 +75,6 @@ def three(module_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.quick
 def test_a_user_is_created_and_deleted_on_all_shards_before_the_reply(three: Cluster) -> None:
     places = [(three[1], 0), (three[2], 0), (three[2], 1), (three[3], 0)]
     create = "ACL SETUSER bob on >of-bob +@all"

@@ -20,7 +20,6 @@ def mode_of(node: Node) -> str:
         return str(client.info("server")["redis_mode"])
 
 
-@pytest.mark.quick
 def test_a_cluster_client_of_a_new_cluster_is_told_what_to_set(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=1) as cluster:
         assert mode_of(cluster[1]) == "standalone"

@@ -111,7 +111,6 @@ def test_a_single_old_node_with_data_has_the_level_from_its_first_start(
         cluster.stop()
 
 
-@pytest.mark.quick
 def test_old_data_with_a_long_batch_in_one_entry_opens(tmp_path: Path) -> None:
     """The snapshot has the first hash, the list and a long result; the log has the rest."""
     cluster = with_data_of("2fb380e", tmp_path)
@@ -126,7 +125,6 @@ def test_old_data_with_a_long_batch_in_one_entry_opens(tmp_path: Path) -> None:
         cluster.stop()
 
 
-@pytest.mark.quick
 def test_old_data_without_sorted_set_encodings_opens(tmp_path: Path) -> None:
     """The snapshot has the sets of {a}; the log has those of {b}, and a RENAME between groups."""
     cluster = with_data_of("0cb0c60", tmp_path)
@@ -146,7 +144,6 @@ def test_old_data_without_sorted_set_encodings_opens(tmp_path: Path) -> None:
         cluster.stop()
 
 
-@pytest.mark.quick
 def test_old_data_without_deleted_stream_chunk_ends_opens(tmp_path: Path) -> None:
     """The snapshot has the stream of {a}, and the log that of {b}."""
     cluster = with_data_of("4c3add6", tmp_path)

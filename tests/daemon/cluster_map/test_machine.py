@@ -252,6 +252,7 @@ replacing = st.builds(ReplaceNode, nodes, few) | st.builds(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(announcements | replacing, max_size=40))
 def test_at_most_one_node_without_memory_may_join(log: list[Command]) -> None:
     machine = founded()
@@ -266,6 +267,7 @@ def test_at_most_one_node_without_memory_may_join(log: list[Command]) -> None:
                 assert state.nodes[item.node].incarnation == item.incarnation
 
 
+@pytest.mark.slow
 @given(st.lists(announcements | replacing | st.just(CREATE_MAP), max_size=20), st.data())
 def test_replicas_agree_after_entries_and_after_a_snapshot(
     log: list[Command], data: st.DataObject

@@ -47,11 +47,13 @@ def test_a_message_is_the_same_after_encoding_and_decoding(message: Message) -> 
     assert message_from_wire(unpack(pack_item(message))) == message
 
 
+@pytest.mark.slow
 @given(publications)
 def test_a_publication_is_the_same_after_encoding_and_decoding(publication: Publication) -> None:
     assert message_from_wire(unpack(pack_item(publication))) == publication
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.dictionaries(st.integers(1, 12), st.sampled_from([[1], [2, 3]])), max_size=6),
     st.integers(1, 4),

@@ -210,6 +210,7 @@ def test_a_burst_splits_nothing_until_a_node_is_a_third_full() -> None:
     assert len(cluster.members()) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "gib"), [(4, 1.1), (5, 1.35)])
 def test_a_load_that_never_pauses_fits_on_few_more_nodes_than_replicas(
     count: int, gib: float

@@ -135,6 +135,7 @@ def drain(state: MapState, *nodes: int) -> MapState:
     return do(state, *(StageNode(node, Stage.DRAINING) for node in nodes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("drained", "voters"),
     [
@@ -176,6 +177,7 @@ def zoned(zones: dict[int, str]) -> tuple[System, MapState]:
     return System(len(nodes), Membership(nodes[:7], learners=nodes[7:])), state
 
 
+@pytest.mark.slow
 def test_the_voters_survive_the_loss_of_a_zone_after_every_step_in_random_layouts() -> None:
     for seed in range(scaled(25, 500)):
         draw = random.Random(seed)

@@ -120,6 +120,7 @@ def with_user(number: int, password: bytes) -> NodeFiles:
     return NodeFiles(password, {b"u%05d" % number: b"user u%05d on -@all" % number})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [OPEN, with_user(0, b""), with_user(0, FIRST.password)])
 def test_users_that_left_the_files_take_no_more_space_and_never_return(first: NodeFiles) -> None:
     document, local, sizes = founded(first, first), [first.users] * 2, []

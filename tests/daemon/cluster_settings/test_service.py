@@ -67,6 +67,7 @@ def test_a_founder_that_lost_both_maps_accepts_no_client_until_a_peer_sends_one(
         assert ask(cluster, 1, "GET a")[0].startswith("NOAUTH")
 
 
+@pytest.mark.slow
 def test_a_recovery_without_group_0_takes_the_users_from_the_spare_map() -> None:
     with scripted(nodes=1) as cluster:
         assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]
@@ -81,6 +82,7 @@ def test_a_recovery_without_group_0_takes_the_users_from_the_spare_map() -> None
         assert ask(cluster, 1, "GET a")[0].startswith("NOAUTH")
 
 
+@pytest.mark.slow
 def test_an_emptied_founder_executes_nothing_that_it_took_before_it_knew_the_users() -> None:
     with scripted() as cluster:
         assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]
@@ -101,6 +103,7 @@ def test_an_emptied_founder_executes_nothing_that_it_took_before_it_knew_the_use
         assert ask(cluster, 2, "AUTH x", "EXISTS a") == ["OK", "0"]
 
 
+@pytest.mark.slow
 def test_edits_of_an_acl_file_do_not_grow_the_settings() -> None:
     with scripted(nodes=1) as cluster:
         node, sizes = cluster.nodes[1], []

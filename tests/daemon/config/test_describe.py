@@ -25,6 +25,7 @@ def test_the_shown_configuration_means_the_same_when_read_again(tmp_path: Path) 
     assert load_config(path).config == loaded.config
 
 
+@pytest.mark.slow
 @given(text=st.text(st.characters(exclude_characters="\0", codec="utf-8"), min_size=1))
 def test_any_string_survives_toml(text: str) -> None:
     # Behind the dot a ~ is no home directory.

@@ -105,6 +105,7 @@ def test_a_line_of_redis_conf_is_recognized(tmp_path: Path, line: str, hint: str
     assert "hidden" not in problem
 
 
+@pytest.mark.slow
 def test_any_key_is_found_from_a_wrong_place_and_by_its_name_in_redis(tmp_path: Path) -> None:
     for key, setting in SETTINGS.items():
         wrong = "node" if setting.section == "log" else "log"

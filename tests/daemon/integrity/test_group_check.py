@@ -6,6 +6,7 @@ from rafterd.integrity import group_check
 from tests.daemon.integrity.kit import running
 
 
+@pytest.mark.slow
 def test_replicas_that_are_wrong_in_different_parts_make_no_majority(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -20,6 +21,7 @@ def test_replicas_that_are_wrong_in_different_parts_make_no_majority(
         assert replica.node.applied - before > 8
 
 
+@pytest.mark.slow
 def test_a_difference_that_shows_once_rebuilds_nothing() -> None:
     with running() as trio:
         node = trio.roles()[1]
@@ -30,6 +32,7 @@ def test_a_difference_that_shows_once_rebuilds_nothing() -> None:
         assert [trio.check(), trio.check()] == [("incomplete", 0), ("ok", 0)]
 
 
+@pytest.mark.slow
 def test_a_silent_replica_is_neither_healthy_nor_faulty() -> None:
     with running() as trio:
         trio.cluster.nodes[trio.roles()[1]].shards[0].loop.pause(1e6)

@@ -30,6 +30,7 @@ def test_two_damaged_logs_do_not_stop_a_group_that_serves() -> None:
         assert (trio.check(), len(trio.roles())) == (("alarm", 0), 3)
 
 
+@pytest.mark.slow
 def test_a_damaged_snapshot_is_replaced_from_memory() -> None:
     with running() as trio:
         host, node = trio.services(1).host, trio.cluster.nodes[1]

@@ -25,6 +25,7 @@ def test_impossible_replication_is_refused(replication: int) -> None:
         group_members(1, [1, 2, 3], replication)
 
 
+@pytest.mark.slow
 @given(nodes=node_sets, group=st.integers(0, 16383), data=st.data())
 def test_members_are_distinct_nodes(nodes: set[int], group: int, data: st.DataObject) -> None:
     replication = data.draw(st.integers(1, len(nodes)))
@@ -33,6 +34,7 @@ def test_members_are_distinct_nodes(nodes: set[int], group: int, data: st.DataOb
     assert set(members) <= nodes
 
 
+@pytest.mark.slow
 @given(nodes=node_sets, groups=st.integers(1, 200), data=st.data())
 def test_replicas_and_preferred_leaders_spread_evenly(
     nodes: set[int], groups: int, data: st.DataObject

@@ -72,6 +72,7 @@ def random_members(draw: random.Random) -> Membership:
     return Membership(tuple(sorted(nodes[:voters])), learners=tuple(sorted(nodes[voters:])))
 
 
+@pytest.mark.slow
 def test_any_change_converges_and_never_loses_the_quorum() -> None:
     """Some replicas are down for 30 steps, others lag at times, and leaders change."""
     for seed in range(scaled(500, 20_000)):

@@ -24,6 +24,7 @@ def test_processes_see_and_change_the_same_text() -> None:
     assert text.read() == b"x" * 600
 
 
+@pytest.mark.slow
 def test_a_python_without_memfd_and_seals_shares_text_and_uses_no_rings() -> None:
     program = """
 import fcntl, os

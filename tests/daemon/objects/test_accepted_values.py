@@ -76,6 +76,7 @@ Held = NewType("Held", Slot)
 SLOT = Slot(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [ValueError, AssertionError])
 @pytest.mark.parametrize(
     ("kind", "value"),

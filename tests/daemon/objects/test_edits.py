@@ -98,6 +98,7 @@ def till(edited):
     return call
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "part"),
     [
@@ -122,6 +123,7 @@ def test_an_edit_of_code_that_the_group_has_used_is_refused(till, edited, old, n
             restart(edited((old, new)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -289,6 +291,7 @@ async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compac
     assert await proxy(cls, group, timeout=30).current() == 297
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_only_member_accepts_edits_after_an_orderly_close(nodes, edited):
     for fee, total in (1, 99), (5, 194), (10, 284):
@@ -310,6 +313,7 @@ def test_the_first_call_after_an_orderly_close_is_protected_from_edits_again(til
         after_a_kill.apply([call])
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_one_of_several_members_refuses_an_edit_after_an_orderly_close(nodes, edited):
     cls = edited()

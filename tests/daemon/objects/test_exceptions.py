@@ -137,6 +137,7 @@ def count_steps(call, request):
     return sum(1 for _ in call.machine.apply_in_steps([request]))
 
 
+@pytest.mark.slow
 def test_success_copies_nothing_and_an_undo_takes_short_steps(monkeypatch):
     monkeypatch.setattr(undo, "JOURNAL_SECONDS_MIN", 60)
     call = large_bank(10_000)
@@ -149,6 +150,7 @@ def test_success_copies_nothing_and_an_undo_takes_short_steps(monkeypatch):
     assert call(Bank.balance, "0") == 10
 
 
+@pytest.mark.slow
 def test_the_record_of_commands_is_bounded(monkeypatch):
     # The bound grows with the time that a copy has taken.
     monkeypatch.setattr(copies, "time", SimpleNamespace(perf_counter=lambda: 0.0))
@@ -159,6 +161,7 @@ def test_the_record_of_commands_is_bounded(monkeypatch):
     assert len(gc.get_objects()) - before < 5000
 
 
+@pytest.mark.slow
 def test_a_comparison_finds_any_one_record_that_differs():
     one, other = large_bank(3000), large_bank(3000)
     digest = one.machine.digest()
@@ -188,6 +191,7 @@ def test_an_undo_copies_a_flat_container_in_one_step(monkeypatch):
     assert call.machine.state.journal == [*names, "a"]
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_an_exception_shows_in_the_log_the_status_and_a_metric(nodes, caplog):
     groups = await create(nodes, replicated(BankWithClose))
@@ -239,6 +243,7 @@ class Large:
         return len(self.rows)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_no_read_sees_a_command_that_is_being_undone(nodes):
     (group,) = await create(nodes, replicated(Large), (1,))

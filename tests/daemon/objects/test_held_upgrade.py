@@ -70,6 +70,7 @@ def test_a_hold_keeps_no_command_of_0_9_0_and_the_hold_of_that_release_is_ignore
     assert leader.apply([DictState2.skip_to.encode(0)])[0][0] == RETURNED
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_status_metrics_and_errors_say_how_to_finalize(nodes):
     async def start(node, **settings):

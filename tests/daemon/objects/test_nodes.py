@@ -79,6 +79,7 @@ async def test_a_rolling_upgrade_takes_effect_with_its_last_node(nodes):
     assert await proxy(Bank2, three, timeout=30).balance("a") == 6
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_late_member_that_lacks_a_used_command_stops_and_never_votes(nodes):
     (group,) = await create(nodes, replicated(BankWithClose), (1,))
@@ -96,6 +97,7 @@ async def test_a_late_member_that_lacks_a_used_command_stops_and_never_votes(nod
     await adding
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_listing_and_a_watch_miss_nothing(nodes, monkeypatch):
     monkeypatch.setattr(dict_state, "PAGE_MAX", 2)

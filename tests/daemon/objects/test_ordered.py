@@ -15,6 +15,7 @@ Item = tuple[int, int]
 _major = itemgetter(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_it_behaves_as_a_sorted_list(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ordered, "CHUNK_ITEMS_MAX", 4)

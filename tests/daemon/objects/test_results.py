@@ -90,6 +90,7 @@ async def crash(nodes):
     copy.rename(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threaded", [False, True])
 @with_nodes
 async def test_a_start_that_would_lose_a_call_refuses_until_the_state_is_saved(nodes, threaded):

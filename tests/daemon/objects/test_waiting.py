@@ -108,6 +108,7 @@ def waiters(nodes):
     return len(nodes[1].machine_of(1).machine.state._lines.expiring)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_no_polling")
 @pytest.mark.parametrize("threaded", [False, True])
 @with_nodes
@@ -166,6 +167,7 @@ async def test_consumers_and_watches_are_woken_by_the_entry(nodes):
         assert (await watching).key == "a"
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_follower_of_a_ready_type_needs_no_heartbeat_to_wake_a_waiter(nodes):
     groups = await create(nodes, Queue.machine)

@@ -105,6 +105,7 @@ def test_the_shard_of_a_writer_gets_a_change_once_and_does_not_wait_for_the_rela
     assert client.pushed == [forget(b"c")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["full ring", "restart", "frozen", "broken link", "old table"])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_fault_of_the_relay_leaves_no_old_value_in_a_cache(fault, seed):

@@ -87,6 +87,7 @@ def test_a_message_reaches_the_subscribers_of_all_gateways_and_nodes():
     assert [len(client.pushed) for client in others] == [4] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("fault", ["kill", "freeze", "long freeze"])
 def test_the_failure_of_each_relay_in_turn_loses_and_repeats_nothing(fault, seed):
@@ -145,6 +146,7 @@ def test_what_waits_for_a_frozen_gateway_and_is_lost_disconnects_only_its_subscr
     assert bench.has_heard_all(C)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("publisher", ["gateway", "node"])
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_gateway_learns_through_other_nodes_what_it_misses_without_a_link(
@@ -165,6 +167,7 @@ def test_a_gateway_learns_through_other_nodes_what_it_misses_without_a_link(
     assert bench.has_heard_all(C)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [1, 2 * KEPT_SECONDS])
 @pytest.mark.parametrize("publisher", [A, (1, 1)])
 def test_a_gateway_that_was_cut_off_disconnects_those_who_missed_a_message(publisher, seconds):

@@ -135,6 +135,7 @@ def test_a_running_node_and_the_data_of_another_one_are_refused(bench: Bench) ->
     assert 'cluster.name is "other", but' in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can work as another user")
 def test_root_leaves_the_data_to_the_user_of_the_service(tmp_path: Path) -> None:
     """As under systemd, the way to the data is closed to that user."""

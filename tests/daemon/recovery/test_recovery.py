@@ -191,6 +191,7 @@ def test_a_directory_without_data_is_refused_and_not_made(tmp_path: Path) -> Non
     assert not (tmp_path / "none").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("map_length", [0, 4, 8], ids=["lost", "lagging", "migrating"])
 @pytest.mark.parametrize("missing", [3, 5], ids=["without source", "without target"])
 def test_the_map_and_all_groups_get_one_table_whatever_the_map_knew(

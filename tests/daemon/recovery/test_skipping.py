@@ -92,6 +92,7 @@ def test_a_missing_entry_is_refused(
         skip(files, group, index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 40_000])
 def test_a_node_names_the_fatal_entry_and_serves_after_it_is_skipped(
     tmp_path: Path, size: int

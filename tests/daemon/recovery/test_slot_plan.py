@@ -53,12 +53,14 @@ def check_lags(logs: Logs) -> None:
         assert all(after[key] >= value for key, value in stored(owner).items() if owner.owns(key))
 
 
+@pytest.mark.slow
 def test_logs_that_end_anywhere_keep_every_key_that_one_of_them_has() -> None:
     generator, whole = random.Random(1), history()["3 swept"]
     for _ in range(12):
         check_lags({at: log[: generator.randrange(len(log) + 1)] for at, log in whole.items()})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("phases", "owner", "loss"),
     [

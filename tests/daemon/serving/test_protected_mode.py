@@ -74,6 +74,7 @@ def test_without_a_password_only_local_clients_are_served(tmp_path: Path) -> Non
     run(tmp_path, scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removal", ['CONFIG SET requirepass ""', "ACL SETUSER default nopass"])
 def test_a_removed_password_admits_nobody_who_did_not_know_it(tmp_path: Path, removal: str) -> None:
     async def scenario(running: RunningServices) -> None:

@@ -163,6 +163,7 @@ def test_the_heartbeat_goes_on_and_the_process_is_measured(start: StartShard) ->
     assert shard.get(Counter.CPU_MICROSECONDS_TOTAL) > 0
 
 
+@pytest.mark.slow
 def test_acknowledged_writes_survive_a_shard_kill(
     start: StartShard,
 ) -> None:
@@ -184,6 +185,7 @@ def test_acknowledged_writes_survive_a_shard_kill(
         assert client.ask(b"GET", b"k%d" % number) == b"v%d" % number
 
 
+@pytest.mark.slow
 def test_a_shard_with_a_damaged_group_serves_its_others(
     start: StartShard, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -218,6 +220,7 @@ def test_a_shard_with_a_damaged_group_serves_its_others(
 # ---- time ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_stopped_shard_does_not_make_up_for_the_ticks_it_missed(
     start: StartShard, tmp_path: Path
 ) -> None:
@@ -270,6 +273,7 @@ def test_a_process_without_descriptors_keeps_its_heartbeat(start: StartShard) ->
 # ---- the end ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_sigterm_drains_and_exits_0(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
@@ -281,6 +285,7 @@ def test_sigterm_drains_and_exits_0(start: StartShard) -> None:
     assert shard.get(Counter.STATE) == ShardState.DRAINING
 
 
+@pytest.mark.slow
 def test_commands_sent_before_the_drain_are_answered(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
@@ -302,6 +307,7 @@ def test_commands_sent_before_the_drain_are_answered(start: StartShard) -> None:
         assert client.ask(b"GET", b"k%d" % number) == b"v"
 
 
+@pytest.mark.slow
 def test_sigterm_while_the_log_is_not_replayed_yet_ends_the_shard(
     start: StartShard, tmp_path: Path
 ) -> None:
@@ -313,6 +319,7 @@ def test_sigterm_while_the_log_is_not_replayed_yet_ends_the_shard(
     assert shard.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_shard_that_is_stopped_while_it_opens_its_listeners_never_serves(
     start: StartShard,
 ) -> None:
@@ -330,6 +337,7 @@ def test_a_shard_exits_with_its_supervisor(start: StartShard) -> None:
     assert shard.wait() == 1
 
 
+@pytest.mark.slow
 def test_an_exception_in_a_callback_stops_the_shard_and_says_why(
     start: StartShard, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -412,6 +420,7 @@ def keys_of_shard(shard: int, count: int) -> list[bytes]:
     return found
 
 
+@pytest.mark.slow
 def test_a_shard_serves_the_groups_of_another_shard(start: StartShard, tmp_path: Path) -> None:
     first, second = start_pair(start, tmp_path)
     client = second.client()
@@ -422,6 +431,7 @@ def test_a_shard_serves_the_groups_of_another_shard(start: StartShard, tmp_path:
     assert first.get(Counter.WRITES_TOTAL) == 0
 
 
+@pytest.mark.slow
 def test_the_new_link_to_a_restarted_shard_is_used(start: StartShard, tmp_path: Path) -> None:
     first, second = start_pair(start, tmp_path)
     client = second.client()
@@ -439,6 +449,7 @@ def test_the_new_link_to_a_restarted_shard_is_used(start: StartShard, tmp_path: 
     assert client.ask(b"GET", key) == b"v"
 
 
+@pytest.mark.slow
 def test_a_link_that_comes_during_the_start_replaces_the_link_of_the_fork(
     start: StartShard, tmp_path: Path
 ) -> None:
@@ -461,6 +472,7 @@ def test_a_link_that_comes_during_the_start_replaces_the_link_of_the_fork(
     assert second.client().ask(b"SET", key, b"v") == b"+OK"
 
 
+@pytest.mark.slow
 def test_commands_for_another_shard_are_answered_when_both_drain(
     start: StartShard, tmp_path: Path
 ) -> None:
@@ -486,6 +498,7 @@ def test_commands_for_another_shard_are_answered_when_both_drain(
     assert (first.wait(), second.wait()) == (0, 0)
 
 
+@pytest.mark.slow
 def test_a_log_level_of_the_supervisor_takes_effect(
     start: StartShard, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -501,6 +514,7 @@ def test_a_log_level_of_the_supervisor_takes_effect(
     assert "level=info" not in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_certificates_are_read_again_when_the_supervisor_says_so(
     start: StartShard, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,6 +1,8 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 from tests.kv.data.state.kinds.kit import RULES, knowing_rules
 
@@ -18,6 +20,7 @@ def test_a_target_at_maxmemory_aborts_the_migration_and_keeps_nothing(tmp_path: 
     on_shard(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_swap_of_databases_during_the_copy_starts_it_again(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         await shard.ask(*[f"SET {{b}}{number} {'v' * 60_000}" for number in range(100)])
@@ -31,6 +34,7 @@ def test_a_swap_of_databases_during_the_copy_starts_it_again(tmp_path: Path) -> 
     on_shard(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_new_group_has_definitions_before_any_key_and_the_latest_at_the_end(
     tmp_path: Path,
 ) -> None:

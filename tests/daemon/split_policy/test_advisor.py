@@ -33,6 +33,7 @@ def test_idle_groups_merge_before_the_cluster_falls_silent() -> None:
     assert [move.reason for move in world.run(5)] == [LOW]
 
 
+@pytest.mark.slow
 def test_a_new_leader_continues_the_backoff_after_aborted_migrations() -> None:
     world = World()
     assert len(world.run(50, b"GET")) == 3

@@ -69,6 +69,7 @@ def test_shared_reads_tie_no_slots_together_on_a_node_of_many_shards(
     assert shared.total(Counter.CROSS_GROUP_PER_SECOND) > 0
 
 
+@pytest.mark.slow
 def test_a_large_value_and_a_crowded_hash_tag_stand_out_among_many_keys() -> None:
     databases = Databases()
     assert large_slots(databases) == {}

@@ -93,18 +93,21 @@ def test_other_slots_move_away_from_hot_keys(share: float, workload: Workload) -
     assert all({*workload(model.random)}.isdisjoint(move.slots) for move in moves)
 
 
+@pytest.mark.slow
 def test_queues_with_hash_tags_spread_over_groups() -> None:
     model = Model(1, 8)
     model.run(10, OVERLOAD, lambda random: (HOT + random.randrange(4),))
     assert len({*model.table.group_by_slot[HOT : HOT + 4]}) == len(model.table.groups) == 4
 
 
+@pytest.mark.slow
 def test_a_few_cross_group_commands_do_not_prevent_splits() -> None:
     model = Model(1, 8)
     assert {move.reason for move in model.run(10, OVERLOAD, mix(0.005, bullmq))} == {LOAD}
     assert len(model.table.groups) >= 6
 
 
+@pytest.mark.slow
 def test_groups_merge_when_a_job_queue_takes_over() -> None:
     model = Model(3, 4)
     model.run(10, OVERLOAD)
@@ -112,6 +115,7 @@ def test_groups_merge_when_a_job_queue_takes_over() -> None:
     assert len(model.table.groups) == 1
 
 
+@pytest.mark.slow
 def test_groups_stay_apart_while_that_gains_more_than_cross_group_commands_cost() -> None:
     model = Model(1, 16)
     model.run(10, OVERLOAD)
@@ -120,6 +124,7 @@ def test_groups_stay_apart_while_that_gains_more_than_cross_group_commands_cost(
     assert model.served > 1
 
 
+@pytest.mark.slow
 def test_only_machines_with_free_cpu_get_leaders() -> None:
     model = Model(3, 4)
     model.cores = {1: 1.3, 2: 0.6, 3: 0.6}
@@ -135,6 +140,7 @@ def test_short_peaks_move_nothing() -> None:
         assert model.run(0.3, OVERLOAD) + model.run(0.5, 0.3) == []
 
 
+@pytest.mark.slow
 def test_a_load_near_the_threshold_splits_once() -> None:
     model = Model(1, 4, merge_seconds=120)
     for _ in range(6):
@@ -171,6 +177,7 @@ def test_alternating_loads_back_off_across_leader_changes(demand: int, merge_sec
     assert 3 <= len(model.moves) <= 8
 
 
+@pytest.mark.slow
 def test_a_moving_hot_spot_is_chased_ever_more_rarely() -> None:
     model = Model(1, 2)
     for minute in range(40):
@@ -183,6 +190,7 @@ def one_of(slots: list[int], random: Random) -> tuple[int, ...]:
     return (random.choice(slots),)
 
 
+@pytest.mark.slow
 def test_aborted_migrations_are_retried_ever_more_rarely() -> None:
     model = Model(1, 4)
     model.aborts = True
@@ -197,6 +205,7 @@ def test_large_groups_split_and_merge_only_once_they_have_shrunk() -> None:
     assert [move.reason for move in model.run(10, 0)] == [LOW] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "moves"), [(3, 0), (9, 1)])
 def test_a_group_that_fills_its_nodes_splits_if_others_have_room(nodes: int, moves: int) -> None:
     model = Model(nodes, 4, merge_seconds=60)
@@ -212,6 +221,7 @@ def test_full_nodes_get_no_migration() -> None:
     assert "free memory" in model.obstacles.pop()
 
 
+@pytest.mark.slow
 def test_a_split_that_slows_clients_is_undone_and_retried_ever_more_rarely() -> None:
     model = Model(1, 2)
     model.split_slowdown = 2.5
@@ -240,6 +250,7 @@ def test_pipelines_keep_a_group_whole_until_the_bulk_load_ends() -> None:
     assert (move.reason, move.nodes[0]) == (SIZE, 1)
 
 
+@pytest.mark.slow
 def test_an_idle_queue_is_remembered_for_days_across_leader_changes() -> None:
     model = Model(3, 2)
     model.run(1, 0.1, bullmq)
@@ -249,6 +260,7 @@ def test_an_idle_queue_is_remembered_for_days_across_leader_changes() -> None:
         model.seconds += 2 * 24 * 3600
 
 
+@pytest.mark.slow
 def test_a_nearly_full_cache_splits_in_steps_into_two_equal_groups() -> None:
     model = Model(3, 4)
     model.data_bytes, model.maxmemory = 7 * GIB, 7 * GIB + GIB // 3
@@ -256,6 +268,7 @@ def test_a_nearly_full_cache_splits_in_steps_into_two_equal_groups() -> None:
     assert [*model.sizes().values()] == pytest.approx([3.5 * GIB] * 2, rel=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_pipelined", [False, True])
 def test_lack_of_memory_splits_even_a_queue_and_is_not_undone(is_pipelined: bool) -> None:
     model = Model(6, 2, merge_seconds=60)

@@ -56,6 +56,7 @@ def test_a_directory_of_another_node_is_refused(
     assert named in errors
 
 
+@pytest.mark.slow
 def test_node_shards_may_change_between_starts(tmp_path: Path) -> None:
     start(tmp_path)
     vote(tmp_path, 5, 0)
@@ -71,6 +72,7 @@ def test_node_shards_may_change_between_starts(tmp_path: Path) -> None:
     manager.close()
 
 
+@pytest.mark.slow
 def test_a_damaged_log_keeps_its_number_of_shards_and_the_operator_is_told(tmp_path: Path) -> None:
     start(tmp_path)
     vote(tmp_path, 5, 0)
@@ -83,6 +85,7 @@ def test_a_damaged_log_keeps_its_number_of_shards_and_the_operator_is_told(tmp_p
     assert "rafterd: nothing was changed; node.shards = 1 starts the node as before\n" in errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", ["1", "2"])
 def test_a_node_whose_log_was_emptied_is_refused_and_not_taken_for_a_new_one(
     tmp_path: Path, shards: str
@@ -99,6 +102,7 @@ def test_a_node_whose_log_was_emptied_is_refused_and_not_taken_for_a_new_one(
     assert not list(wal.iterdir())
 
 
+@pytest.mark.slow
 def test_a_first_start_says_nothing_of_a_change_of_shards(tmp_path: Path) -> None:
     _, errors = start(tmp_path, node__shards="2", log__level="info")
     assert "shard started" in errors
@@ -109,6 +113,7 @@ def test_a_first_start_says_nothing_of_a_change_of_shards(tmp_path: Path) -> Non
         manager.close()
 
 
+@pytest.mark.slow
 def test_a_start_warns_of_a_timeout_above_that_of_clients(tmp_path: Path) -> None:
     _, errors = start(tmp_path, client__request_timeout_seconds="5")
     assert "client.request_timeout_seconds is 5" in errors
@@ -130,6 +135,7 @@ def test_a_directory_that_others_can_read_is_closed_to_them(tmp_path: Path) -> N
     assert stat.S_IMODE((tmp_path / "data").stat().st_mode) == 0o700
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("shards", "status", "reason"),
     [("0.5", 2, "node.shards: "), ("1", 1, "the port is in use by another process")],

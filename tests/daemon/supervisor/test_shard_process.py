@@ -172,6 +172,7 @@ def test_the_result_of_the_shard_is_the_exit_code_of_its_process(boot: ShardBoot
     assert exit_code(fork_shard(boot, lambda _boot: 7, lambda: None)) == 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [RuntimeError("bug"), SystemExit(0), KeyboardInterrupt()])
 def test_no_exception_leaves_the_child(
     error: BaseException, boot: ShardBoot, capfd: pytest.CaptureFixture[str]

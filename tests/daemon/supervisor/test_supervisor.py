@@ -129,6 +129,7 @@ def start_node(tmp_path: Path) -> Iterator[StartNode]:
         node.close()
 
 
+@pytest.mark.slow
 @every_kind_of_link
 def test_shards_are_linked_pairwise_from_the_start(start_node: StartNode, kind: str) -> None:
     node = start_node("serve", shards=3, node__shard_links=kind)
@@ -138,6 +139,7 @@ def test_shards_are_linked_pairwise_from_the_start(start_node: StartNode, kind: 
             node.expect(rf"{shard} heard {other} hello from {other};.*")
 
 
+@pytest.mark.slow
 def test_sigterm_drains_every_shard_and_exits_zero(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
@@ -146,6 +148,7 @@ def test_sigterm_drains_every_shard_and_exits_zero(start_node: StartNode) -> Non
     assert node.wait() == 0
 
 
+@pytest.mark.slow
 def test_sigint_drains_like_sigterm(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
@@ -153,6 +156,7 @@ def test_sigint_drains_like_sigterm(start_node: StartNode) -> None:
     assert node.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_shard_that_fails_to_drain_makes_the_exit_code_one(start_node: StartNode) -> None:
     node = start_node("fail_at_drain")
     node.expect(r"\d serving .*", 2)
@@ -174,6 +178,7 @@ def test_sigterm_is_repeated_and_shards_are_killed_after_the_drain_time(
     assert all(not is_alive(pid) for pid in pids.values())
 
 
+@pytest.mark.slow
 def test_a_second_sigint_stops_at_once(start_node: StartNode) -> None:
     node = start_node("deaf", node__drain_seconds=600)
     node.expect(r"\d serving .*", 2)
@@ -183,6 +188,7 @@ def test_a_second_sigint_stops_at_once(start_node: StartNode) -> None:
     assert node.wait() == 1
 
 
+@pytest.mark.slow
 @every_kind_of_link
 def test_a_killed_shard_is_restarted_and_linked_to_the_others_again(
     start_node: StartNode, kind: str
@@ -202,6 +208,7 @@ def test_a_killed_shard_is_restarted_and_linked_to_the_others_again(
     assert 'rafter_shard_restarts_total{shard="1"} 1.0' in node.get("/metrics")[1]
 
 
+@pytest.mark.slow
 def test_shards_killed_together_all_come_back(start_node: StartNode) -> None:
     node = start_node("serve", shards=3)
     node.expect(r"\d heard \d hello from .*", 6)
@@ -216,6 +223,7 @@ def test_shards_killed_together_all_come_back(start_node: StartNode) -> None:
             node.expect(rf"{shard} heard {other} .*", 2)
 
 
+@pytest.mark.slow
 def test_a_shard_that_raises_is_logged_and_restarted(start_node: StartNode) -> None:
     node = start_node("raising", shards=1)
     wait_for(lambda: node.log().count("shard died") >= 2)
@@ -231,12 +239,14 @@ def test_a_hung_shard_is_killed_and_replaced(start_node: StartNode) -> None:
     assert re.search('event="shard killed" .* shard=0 reason="it does not answer"', node.log())
 
 
+@pytest.mark.slow
 def test_a_shard_that_keeps_giving_up_stops_the_node(start_node: StartNode) -> None:
     node = start_node("hopeless", shards=1)
     assert node.wait() == 1
     assert node.log().count("the disk is on fire") == 5
 
 
+@pytest.mark.slow
 def test_exit_code_78_of_a_shard_stops_the_node_at_once(start_node: StartNode) -> None:
     node = start_node("misconfigured")
     assert node.wait() == 1
@@ -252,6 +262,7 @@ def test_shards_exit_when_the_supervisor_is_killed(start_node: StartNode) -> Non
     wait_for(lambda: all(not is_alive(pid) for pid in pids.values()))
 
 
+@pytest.mark.slow
 def test_a_node_starts_again_right_after_a_kill_of_its_supervisor(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
@@ -269,6 +280,7 @@ def test_a_second_node_on_the_same_data_directory_is_refused(start_node: StartNo
     assert f"in use by process {node.process.pid}" in second.log()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("offset", "key", "purpose"),
     [
@@ -294,6 +306,7 @@ def test_a_port_in_use_is_refused_by_name(
     assert expected in node.log()
 
 
+@pytest.mark.slow
 @every_kind_of_link
 def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kind: str) -> None:
     node = start_node("descriptors", shards=3, node__shard_links=kind)
@@ -310,6 +323,7 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
         assert [each.startswith(place) for each in others] == [True] * 3, others
 
 
+@pytest.mark.slow
 def test_readiness_is_reported_only_when_every_shard_serves(
     tmp_path: Path, start_node: StartNode
 ) -> None:
@@ -353,6 +367,7 @@ def test_a_lost_readiness_message_is_resent(tmp_path: Path, start_node: StartNod
         receive_until(manager, "READY=1")
 
 
+@pytest.mark.slow
 def test_a_long_drain_extends_the_timeout_of_the_service_manager(
     tmp_path: Path, start_node: StartNode
 ) -> None:
@@ -380,6 +395,7 @@ def receive_until(manager: socket.socket, word: str) -> str:
     return text
 
 
+@pytest.mark.slow
 def test_sighup_changes_the_log_level_here_and_in_the_shards(
     tmp_path: Path, start_node: StartNode
 ) -> None:
@@ -402,6 +418,7 @@ def test_sighup_changes_the_log_level_here_and_in_the_shards(
         assert node.get("/livez")[0] == 200
 
 
+@pytest.mark.slow
 def test_sighup_reads_the_tls_files_again_here_and_in_the_shards(
     tmp_path: Path, start_node: StartNode
 ) -> None:
@@ -438,6 +455,7 @@ def test_a_tls_file_that_cannot_be_used_is_refused_at_the_start(
     assert f"rafterd: client.tls_key = {key}: is accessible to other users" in node.log()
 
 
+@pytest.mark.slow
 def test_health_and_metrics_of_a_serving_node(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
@@ -450,6 +468,7 @@ def test_health_and_metrics_of_a_serving_node(start_node: StartNode) -> None:
     assert node.get("/nothing")[0] == 404
 
 
+@pytest.mark.slow
 def test_the_banner_says_where_to_connect(start_node: StartNode) -> None:
     node = start_node("serve", environment={"BANNER": "1"})
     node.expect(rf"  \S.* --endpoints \S+:{node.base} put greeting hello")

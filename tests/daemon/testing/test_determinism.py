@@ -55,6 +55,7 @@ def test_the_trace_does_not_depend_on_the_hashes_of_strings() -> None:
     assert f"trace {first_run(14).digest}," in printed
 
 
+@pytest.mark.slow
 def test_time_and_randomness_are_simulated_until_the_end() -> None:
     real = (time.time, time.perf_counter, time.sleep, os.urandom, secrets.randbits)
     drawn = []
@@ -108,6 +109,7 @@ def test_a_task_that_begins_during_the_end_stays_in_the_simulation() -> None:
     assert inspect.getcoroutinestate(cleanup) == inspect.CORO_CLOSED
 
 
+@pytest.mark.slow
 def test_a_generator_without_a_seed_is_not_determined() -> None:
     """So none may be made while a simulation runs: the real code takes one from its environment."""
     values = set()

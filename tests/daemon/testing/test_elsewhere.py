@@ -57,6 +57,7 @@ def test_the_second_process_has_a_different_hash_order_and_date(make: Any) -> No
     assert compared_elsewhere(Store, [executed(Store)]) is None
 
 
+@pytest.mark.slow
 def test_a_machine_that_cannot_be_loaded_there_is_reported() -> None:
     broken = executed(Store)._replace(results=[])
     with pytest.raises(NotExecutedElsewhere, match="IndexError"):

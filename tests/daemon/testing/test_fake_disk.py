@@ -344,6 +344,7 @@ RESIZES = st.tuples(st.sampled_from(["truncate", "allocate"]), st.integers(1, 40
 SYNCS = st.tuples(st.just("sync"), st.just(0), st.just(0))
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.one_of(WRITES, WRITES, RESIZES, SYNCS), max_size=12),
     st.sampled_from(CrashMode),

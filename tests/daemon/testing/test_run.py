@@ -32,6 +32,7 @@ def test_every_node_is_asked_and_every_command_is_done_without_faults() -> None:
     assert sorted(each.position for each in proposed) == [*range(1, len(proposed) + 1)]
 
 
+@pytest.mark.slow
 def test_the_error_of_a_run_has_the_commands_up_to_there() -> None:
     with pytest.raises(SimulationFailed) as caught:
         Run(0, ForgetsCount, commands, None, 3, ALL).run()

@@ -45,6 +45,7 @@ def test_a_correct_machine_passes_under_all_faults() -> None:
     assert "3 seeds" in str(report)
 
 
+@pytest.mark.slow
 def test_a_wiped_node_that_votes_is_detected(monkeypatch) -> None:
     monkeypatch.setattr(Gossip, "has_other_disk", lambda *_: False)
     monkeypatch.setattr(Catalog, "merge_trust", lambda *_: False)
@@ -63,6 +64,7 @@ def test_results_and_answers_travel_as_between_real_nodes() -> None:
     simulate(AnswersByNumber, commands, seeds=[0], questions=questions)
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_a_small_simulation_does_little_work() -> None:
     simulate(Store, commands, seeds=[9])  # all is loaded then
@@ -73,6 +75,7 @@ def test_a_small_simulation_does_little_work() -> None:
     assert sum(function.callcount for function in profile.getstats()) < CALLS_MAX
 
 
+@pytest.mark.slow
 def test_the_other_process_of_a_simulation_loads_no_node() -> None:
     program = (
         "import sys, rafterd.testing.elsewhere\n"
@@ -107,6 +110,7 @@ def test_a_planted_fault_is_found_and_named(make: type[Store], what: str, cause:
     assert story.endswith("simulate(..., seeds=[0])")
 
 
+@pytest.mark.slow
 def test_an_exception_of_the_machine_is_shown_with_its_line() -> None:
     story = failure(faulty.Raises)
     assert "`apply` raised LookupError('seven')" in story
@@ -114,6 +118,7 @@ def test_an_exception_of_the_machine_is_shown_with_its_line() -> None:
     assert "rafterd/testing" not in story
 
 
+@pytest.mark.slow
 def test_the_report_lists_the_preceding_faults() -> None:
     story = failure(faulty.ForgetsCount)
     assert re.search(r"\d\.\d{3}  node \d leads", story)
@@ -171,6 +176,7 @@ def test_a_cluster_has_any_number_of_nodes(nodes: int) -> None:
     assert report.commands > 30
 
 
+@pytest.mark.slow
 def test_a_test_may_run_in_an_event_loop_itself() -> None:
     async def main() -> None:
         simulate(Store, commands, seeds=[1])
@@ -184,11 +190,13 @@ def test_an_empty_simulation_is_an_error() -> None:
         simulate(Store, commands, seeds=range(0))
 
 
+@pytest.mark.slow
 def test_faults_can_be_chosen() -> None:
     assert not simulate(Store, commands, seeds=[1], faults=()).faults
     assert set(simulate(Store, commands, seeds=[1], faults=[Fault.PAUSE]).faults) == {Fault.PAUSE}
 
 
+@pytest.mark.slow
 def test_a_skipped_cross_process_check_is_reported() -> None:
     class Local(Store):
         """Cannot be imported by another process."""
@@ -197,6 +205,7 @@ def test_a_skipped_cross_process_check_is_reported() -> None:
         simulate(Local, commands, seeds=[1])
 
 
+@pytest.mark.slow
 def test_an_error_in_the_command_generator_is_not_blamed_on_the_machine() -> None:
     def no_bytes(_: object) -> Any:
         return "text"
@@ -246,12 +255,14 @@ def test_the_examples_pass_a_simulation(
     monkeypatch.delitem(sys.modules, module)
 
 
+@pytest.mark.slow
 def test_real_time_and_randomness_are_restored_afterwards() -> None:
     functions = time.time, time.monotonic, os.urandom
     failure(faulty.ReadsClock)
     assert (time.time, time.monotonic, os.urandom) == functions
 
 
+@pytest.mark.slow
 def test_rafterd_does_not_load_the_simulated_world() -> None:
     program = (
         "import sys, rafterd; rafterd.Node\n"

@@ -98,6 +98,7 @@ def test_a_faulty_endpoint_is_named(text: str, named: str) -> None:
     assert named in str(caught.value)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.builds(Endpoint, st.sampled_from(["db", "::1", "1.2.3.4"]), st.integers(1, 65535)),

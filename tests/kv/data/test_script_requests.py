@@ -24,6 +24,7 @@ def test_well_formed_requests_are_accepted(text: str) -> None:
     check_commands(batch(text), False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_write", [False, True])
 @pytest.mark.parametrize(
     "text",

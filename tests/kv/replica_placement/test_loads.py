@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -93,6 +94,7 @@ def test_leaders_are_evened_where_an_exchange_has_made_it_possible() -> None:
     assert sorted(nodes[0] for nodes in after.values()) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 @given(data=st.data(), replication=st.integers(1, 3))
 def test_a_plan_keeps_the_counts_even_and_needs_no_second_plan(
     data: st.DataObject, replication: int

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -78,6 +79,7 @@ def test_groups_that_are_already_moving_are_counted_and_not_moved_again() -> Non
     assert first(members, zones, 1, fixed={1, 2}) is None
 
 
+@pytest.mark.slow
 @given(data=st.data(), replication=st.integers(1, 4))
 def test_moves_end_with_even_nodes_and_leaders(data: st.DataObject, replication: int) -> None:
     nodes = data.draw(st.sets(st.integers(1, 9), min_size=2, max_size=6))
@@ -100,6 +102,7 @@ def test_moves_end_with_even_nodes_and_leaders(data: st.DataObject, replication:
         assert {*after} - usable <= elsewhere
 
 
+@pytest.mark.slow
 @given(data=st.data())
 def test_planning_with_zones_terminates(data: st.DataObject) -> None:
     zones = data.draw(

@@ -21,6 +21,7 @@ def test_five_replicas_are_two_two_and_one() -> None:
     assert sorted(Counter(map(zones.get, move.nodes)).values()) == [1, 2, 2]
 
 
+@pytest.mark.slow
 def test_every_move_of_a_random_plan_keeps_the_quorum_through_the_loss_of_a_zone() -> None:
     for seed in range(scaled(300, 5000)):
         draw = random.Random(seed)

@@ -34,6 +34,7 @@ def test_doubles_are_written_with_the_fewest_digits(value: float, text: bytes) -
     assert double_text(value) == text
 
 
+@pytest.mark.slow
 def test_every_double_is_read_back_as_itself() -> None:
     generator = random.Random(4)
     for _ in range(20_000):
@@ -42,6 +43,7 @@ def test_every_double_is_read_back_as_itself() -> None:
             assert float(double_text(value)) == value
 
 
+@pytest.mark.slow
 def test_numbers_with_few_decimals_have_the_digits_of_repr() -> None:
     generator = random.Random(5)
     for _ in range(20_000):

@@ -117,6 +117,7 @@ def test_one_byte_at_a_time_gives_the_same_requests() -> None:
     assert by_guarded_parser([data[i : i + 1] for i in range(len(data))]) == by_slow_parser(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sign", [b"*", b"~", b">", b"|", b"%"])
 @pytest.mark.parametrize(
     "lead",
@@ -189,6 +190,7 @@ def test_the_parser_reports_an_incomplete_request() -> None:
     assert not parser.is_mid_request
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunk_bytes", [8191, 300_000, (3 << 20) + 21])
 @pytest.mark.parametrize("sizes", [[3 << 20, 3 << 20, 0], [70_000] * 90, [4000] * 1600])
 def test_a_request_that_does_not_fit_is_skipped_and_the_next_is_read(

@@ -55,6 +55,7 @@ def test_unusual_syntax_is_left_to_the_slow_parser(odd: bytes) -> None:
     assert split(GET + odd) == ([[b"GET", b"key"]], odd)
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.binary(max_size=40), min_size=1, max_size=5), max_size=5))
 def test_encoded_requests_round_trip(commands: list[list[bytes]]) -> None:
     data = b"".join(

@@ -34,6 +34,7 @@ def test_requests_are_found_however_the_stream_is_cut(step: int) -> None:
     assert parse(data, step=step) == [[b"GET", b"a"], [b"PING"], [b""], [b"set", b"a", b"b c"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [0, 1])
 @pytest.mark.parametrize(
     ("data", "text"),

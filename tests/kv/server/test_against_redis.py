@@ -383,6 +383,7 @@ def commands(text: str) -> list[str]:
     return [line for line in text.splitlines() if line]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text", [DATA, STREAMS, LOCAL, TRANSACTIONS], ids=["data", "streams", "local", "transactions"]
 )
@@ -419,6 +420,7 @@ def test_a_line_of_http_ends_the_connection_without_an_answer_as_in_redis(
             assert client.command(b"EXISTS", b"from-a-page") == b":0\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [

@@ -84,6 +84,7 @@ def test_redis_py_pipelines_work(server: FakeServer, protocol: int) -> None:
     assert results == [r for number in range(500) for r in (True, b"%d" % number)]
 
 
+@pytest.mark.slow
 def test_redis_asyncio_works(server: FakeServer) -> None:
     async def use() -> list[object]:
         async with redis.asyncio.Redis(port=server.port) as client:

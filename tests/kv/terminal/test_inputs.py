@@ -33,6 +33,7 @@ print(Path("/proc/self/cmdline").read_text().split(chr(0))[3:-1])
 """
 
 
+@pytest.mark.slow
 def test_a_secret_is_taken_off_the_command_line_and_the_rest_stays() -> None:
     command = [sys.executable, "-c", PROGRAM, "--password", "s3cret", "--url=x:s3cret@y"]
     done = subprocess.run(

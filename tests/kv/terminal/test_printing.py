@@ -49,6 +49,7 @@ def run(*arguments: str, **streams: object) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["--help"], ["count", "3"], ["count", "100000"]])
 def test_a_full_disk_ends_a_command_with_one_line(arguments: list[str]) -> None:
     with open(FULL, "wb") as full:
@@ -59,6 +60,7 @@ def test_a_full_disk_ends_a_command_with_one_line(arguments: list[str]) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["--help"], ["count", "3"], ["count", "100000"]])
 def test_a_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     ours, theirs = os.pipe()
@@ -68,12 +70,14 @@ def test_a_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     assert (done.returncode, done.stderr) == (1, "")
 
 
+@pytest.mark.slow
 def test_a_failure_to_print_a_notice_changes_no_exit_code() -> None:
     assert run("go").stdout == "here\n"
     with open(FULL, "wb") as full:
         assert run("go", stdout=full, stderr=full).returncode == 7
 
 
+@pytest.mark.slow
 def test_what_was_typed_is_repeated_as_text() -> None:
     done = run("count", "\x1b[31mred")
     assert done.returncode == 2

@@ -41,6 +41,7 @@ messages = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(messages)
 def test_a_message_is_read_as_it_was_written(message: Message) -> None:
     decoded = decode(encode(message))
@@ -57,6 +58,7 @@ def test_any_bytes_are_a_message_or_an_error_of_the_peer(data: bytes) -> None:
     assert decode(encode(message)) == message
 
 
+@pytest.mark.slow
 @given(messages, st.data())
 def test_a_damaged_message_is_a_message_or_an_error_of_the_peer(
     message: Message, data: st.DataObject
@@ -74,6 +76,7 @@ def test_a_damaged_message_is_a_message_or_an_error_of_the_peer(
 values = st.none() | st.booleans() | st.integers(-5, 70000) | st.floats() | st.text() | st.binary()
 
 
+@pytest.mark.slow
 @given(st.integers(0, 9), st.lists(values | st.lists(values), max_size=9))
 def test_any_fields_are_a_message_or_an_error_of_the_peer(kind: int, fields: list[Any]) -> None:
     try:

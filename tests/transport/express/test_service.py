@@ -29,6 +29,7 @@ from tests.transport.tls_support import Authority
 GROUP = 7
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize(("count", "last_bytes"), [(0, 0), (1, 1), (1, 10), (30, 10), (31, 3)])
 def test_a_snapshot_of_any_length_arrives_whole(
@@ -54,6 +55,7 @@ def test_a_snapshot_of_any_length_arrives_whole(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_snapshot_is_sent_over_tls_and_never_in_plaintext(loop_kind: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -413,6 +415,7 @@ def test_sends_beyond_the_limit_wait_and_beyond_the_queue_are_refused(loop_kind:
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_offers_beyond_the_receiving_limit_are_tried_again_until_there_is_room(
     loop_kind: str,
@@ -434,6 +437,7 @@ def test_offers_beyond_the_receiving_limit_are_tried_again_until_there_is_room(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_all_sends_of_a_shard_share_one_rate(loop_kind: str) -> None:
     async def main() -> None:

@@ -53,6 +53,7 @@ def test_expired_data_does_not_pile_up_under_uninterrupted_writes(load):
     assert max(sizes[10:]) < 4 * sizes[0]
 
 
+@pytest.mark.slow
 def test_keys_that_expire_together_do_not_delay_a_light_load():
     bench = with_backlog(12 * REMOVALS_MIN)
     for turn in range(12):

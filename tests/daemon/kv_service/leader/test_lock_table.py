@@ -1,5 +1,6 @@
 """Waiting for the key locks of transactions."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -144,6 +145,7 @@ STEPS = st.sampled_from(["hold", "enter", "release", "late"])
 KEYS = st.none() | st.lists(st.sampled_from([b"a", b"b", b"c", b"d"]), unique=True, max_size=3)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(STEPS, KEYS), max_size=40))
 def test_locks_are_exclusive_fair_and_free_of_starvation(
     steps: list[tuple[str, list[bytes] | None]],

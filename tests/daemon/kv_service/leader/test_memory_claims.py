@@ -178,6 +178,7 @@ GROW = "redis.call('SETRANGE', 'new', 200000, 'x')"
 COPIES = [f"COPY new c{number}" for number in range(12)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_same_batch", [False, True])
 def test_copies_of_what_a_script_creates_are_counted(is_same_batch: bool) -> None:
     bench = Limited()
@@ -218,6 +219,7 @@ def test_a_transaction_keeps_its_memory_until_it_ends(is_prepared: bool) -> None
 READS = ["GET string", "GETEX string", "LRANGE list 0 -1", "MGET string string", "SORT list BY x*"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["transaction", "decision", "prepare"])
 @pytest.mark.parametrize("read", READS)
 def test_a_transaction_whose_replies_do_not_fit_is_refused(read: str, form: str) -> None:
@@ -230,6 +232,7 @@ def test_a_transaction_whose_replies_do_not_fit_is_refused(read: str, form: str)
     bench.check_follower()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_earlier", [False, True], ids=["same batch", "earlier batch"])
 @pytest.mark.parametrize("key", ["stream", "other"])
 def test_claims_of_a_large_entry_are_refused_if_their_replies_do_not_fit(
@@ -267,6 +270,7 @@ def test_reads_of_what_an_earlier_batch_creates_are_counted() -> None:
     assert "OOM" in bench.results([TOGETHER], "INCR n", *["GET new"] * 30)[-1]
 
 
+@pytest.mark.slow
 def test_a_step_that_is_renumbered_during_its_dry_run_keeps_the_new_session() -> None:
     bench = Limited()
     sort = [b"SORT", b"set", b"BY", b"weight:*", b"STORE", b"c"]

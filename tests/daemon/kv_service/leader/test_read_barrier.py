@@ -48,6 +48,7 @@ def confirm(bench: ScriptBench, read: Command, name: str = "read") -> None:
     bench.echo()
 
 
+@pytest.mark.slow
 @each_read
 @pytest.mark.parametrize("is_disk_full", [False, True])
 def test_a_read_waits_for_a_renewal_in_flight(
@@ -61,6 +62,7 @@ def test_a_read_waits_for_a_renewal_in_flight(
     assert bench.settle() == {"renew": [1], "read": present}
 
 
+@pytest.mark.slow
 @each_read
 def test_a_read_waits_for_a_renewal_in_a_running_script(
     bench: ScriptBench, read: Command, present: Any, absent: Any
@@ -132,6 +134,7 @@ def test_a_deposed_leader_refuses_delayed_reads(bench: ScriptBench) -> None:
     assert bench.settle() == {"read": ReplyStatus.NOT_LEADER}
 
 
+@pytest.mark.slow
 def test_delayed_reads_are_bounded(bench: ScriptBench) -> None:
     bench.wait(0.2)
     for _ in range(WAITING_MAX):

@@ -28,6 +28,7 @@ def checking(last: str | list[bytes] = "GET n") -> ScriptBench:
     return bench
 
 
+@pytest.mark.slow
 def test_later_requests_keep_their_order() -> None:
     bench = checking()
     bench.send("write", "INCR n")
@@ -40,6 +41,7 @@ def test_later_requests_keep_their_order() -> None:
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_the_results_of_a_long_transaction_are_sent_in_pages() -> None:
     bench = checking()
     bench.run()
@@ -48,6 +50,7 @@ def test_the_results_of_a_long_transaction_are_sent_in_pages() -> None:
     assert [each for page in pages for each in page][1:-1] == [*range(1, COUNT + 1)]
 
 
+@pytest.mark.slow
 def test_a_second_long_transaction_waits_for_its_own_check() -> None:
     bench = checking()
     bench.send("second", [TOGETHER], *["INCR n"] * COUNT, "GET n")
@@ -55,12 +58,14 @@ def test_a_second_long_transaction_waits_for_its_own_check() -> None:
     assert bench.settle()["write"] == 2 * COUNT + 1
 
 
+@pytest.mark.slow
 def test_a_script_at_the_end_is_evaluated() -> None:
     bench = checking(script("return redis.call('INCR', 'n')"))
     assert bench.settle() == {"long": COUNT + 1}
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_a_command_at_the_end_refuses_all() -> None:
     bench = ScriptBench()
     bench.service.admission.claims.claim = lambda _: 1 << 20
@@ -71,6 +76,7 @@ def test_a_command_at_the_end_refuses_all() -> None:
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_a_write_waits_for_a_check_that_outlasts_the_timeout() -> None:
     bench = checking()
     bench.send("write", "INCR n", origin=OTHER)

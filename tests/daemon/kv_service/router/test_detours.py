@@ -1,5 +1,7 @@
 """A locked key delays only the connections that touch it."""
 
+import pytest
+
 from rafter_kv.data.machine.steps import TOO_LATE
 from rafter_kv.data.script_requests import RECALL
 from rafterd.kv_service.router_errors import UNKNOWN_OUTCOME
@@ -33,6 +35,7 @@ def test_connections_that_wait_for_different_locks_do_not_wait_for_each_other() 
     assert first.waiting
 
 
+@pytest.mark.slow
 def test_commands_wait_beyond_the_timeout_for_a_lock_whose_lease_is_renewed() -> None:
     bench = LockBench()
     bench.lock(7, "k")

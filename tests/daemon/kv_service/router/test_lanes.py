@@ -93,6 +93,7 @@ def test_idle_lanes_free_their_state() -> None:
     assert router.closed == [{1, 2}, {1, 2}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_decided", [False, True])
 def test_locks_last_while_their_coordinator_lives_and_one_lease_longer(is_decided: bool) -> None:
     bench = LockBench()

@@ -1,5 +1,7 @@
 """What a router reports about the connections that wait in it."""
 
+import pytest
+
 from rafter_kv.server.front_end.monitoring.wait_survey import COMMANDS_MAX, WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
@@ -33,6 +35,7 @@ def test_long_work_is_named_instead_of_the_queue_and_the_window_that_it_fills():
     assert reason(bench, other) is WaitReason.QUEUE
 
 
+@pytest.mark.slow
 def test_a_standing_queue_is_overload_until_one_command_stops_the_answers():
     bench = leading()
     bench.send(*["SET a 1"] * (6 * BATCH_COMMANDS_MAX))
@@ -45,6 +48,7 @@ def test_a_standing_queue_is_overload_until_one_command_stops_the_answers():
         assert reason(bench, bench.connection) is expected
 
 
+@pytest.mark.slow
 def test_the_end_of_a_long_queue_gets_its_reason_without_being_visited():
     bench, last = RouterBench(), FakeConnection()
     bench.submit(*["GET a"] * (COMMANDS_MAX + 10))

@@ -37,6 +37,7 @@ def test_a_leader_is_told_not_to_refuse_a_write_that_waits() -> None:
     assert only(bench.taken()).request.left_ms > 86_400_000
 
 
+@pytest.mark.slow
 def test_waiters_get_a_lock_in_their_order_however_long_it_lasts() -> None:
     bench = ThreeGroupBench()
     bench.lock(7, "b")
@@ -58,6 +59,7 @@ TRANSACTIONS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @TRANSACTIONS
 def test_a_transaction_waits_beyond_the_timeout_for_a_lock_with_a_lease(command, reply) -> None:
     bench = ThreeGroupBench()
@@ -68,6 +70,7 @@ def test_a_transaction_waits_beyond_the_timeout_for_a_lock_with_a_lease(command,
     assert bench.results(slot) == [reply]
 
 
+@pytest.mark.slow
 @TRANSACTIONS
 def test_a_wait_for_a_lock_in_doubt_ends_after_about_the_timeout(command, reply) -> None:
     bench = ThreeGroupBench()
@@ -81,6 +84,7 @@ def test_a_wait_for_a_lock_in_doubt_ends_after_about_the_timeout(command, reply)
     assert bench.results(bench.transact(command)) == [reply]
 
 
+@pytest.mark.slow
 def test_calls_on_a_large_value_need_no_round_trips() -> None:
     bench = ThreeGroupBench()
     bench.shards[CLIENTS, 0].coordinator.environment.buggify = lambda _name: False

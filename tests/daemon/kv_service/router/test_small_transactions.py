@@ -37,6 +37,7 @@ def test_a_transaction_that_others_have_passed_times_out_as_a_whole():
     assert slot.replies == [NO_LEADER] * 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_no_transaction_is_divided_while_a_slow_leader_lets_commands_time_out(seed):
     draw, bench = random.Random(seed), leading()

@@ -47,6 +47,7 @@ async def test_a_majority_of_empty_nodes_waits_for_the_member_that_has_the_data(
     assert not one.status().failure
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_member_may_join_a_group_that_the_others_open(nodes):
     one, _ = await nodes.open(1), await nodes.open(2)
@@ -132,6 +133,7 @@ async def test_a_failed_add_does_not_block_later_changes(nodes):
     assert one.members.nodes == (1, 2, 3, 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [1, 2])
 @with_nodes
 async def test_a_node_removes_itself_and_can_return(nodes, leader):

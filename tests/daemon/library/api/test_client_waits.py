@@ -25,6 +25,7 @@ async def start(nodes, path, make=Counter):
     return await (await nodes.start(1, (1,), socket=path)).open_group(1, make)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [60, pytest.param(600, marks=pytest.mark.long)])
 @with_nodes
 async def test_lock_waiters_leave_room_for_the_holder_and_outlast_a_restart(
@@ -66,6 +67,7 @@ async def test_each_shared_wait_ends_on_its_own(nodes, path):
         assert {*map(type, await asyncio.gather(*waits, return_exceptions=True))} == {NodeClosed}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value"),
     [("WAITING_CONNECTIONS_MAX", 2), ("SHARED_WAITS_MAX", 2)],
@@ -102,6 +104,7 @@ async def test_more_waiting_threads_than_connections_leave_room_for_a_call(
         assert await asyncio.gather(*map(asyncio.wrap_future, waits)) == [1] * 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_blocking", [False, True])
 @with_nodes
 async def test_leading_and_waiting_clients_campaign_again_after_a_restart(

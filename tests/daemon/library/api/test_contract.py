@@ -74,6 +74,7 @@ async def test_a_threaded_machine_stays_on_one_thread_from_make_to_close(nodes):
     assert calls == {(name, True) for name in names}
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_command_that_reached_no_leader_is_not_executed(nodes):
     one = await nodes.open(1)
@@ -84,6 +85,7 @@ async def test_a_command_that_reached_no_leader_is_not_executed(nodes):
     assert await one.propose(b"1", timeout=30) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threaded", [False, True])
 @pytest.mark.parametrize("error", [KeyError, SystemExit])
 def test_an_exception_in_apply_fails_only_its_group(tmp_path, caplog, error, threaded):
@@ -105,6 +107,7 @@ def test_an_exception_in_apply_fails_only_its_group(tmp_path, caplog, error, thr
     assert 'raise error("broken")' in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["start", "close"])
 @with_nodes
 async def test_a_cancelled_start_or_close_releases_the_directory(nodes, call):
@@ -145,6 +148,7 @@ print(node.open_group(1, Counter, threaded=True).propose(b"5"))
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_holds_nothing_and_close_works_at_exit(tmp_path):
     address = configs(tmp_path, 1)[1].peers[1]
     command = [sys.executable, "-Wignore::DeprecationWarning", "-c", PROGRAM, address, tmp_path]
@@ -152,6 +156,7 @@ def test_a_forked_child_holds_nothing_and_close_works_at_exit(tmp_path):
     assert (done.returncode, done.stdout, done.stderr) == (0, "5\n", "")
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_reopening_groups_waits_for_no_tick(nodes):
     node = await nodes.start(1, [1])
@@ -166,6 +171,7 @@ async def test_reopening_groups_waits_for_no_tick(nodes):
     assert node.runtime._ticks == 1
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_status_and_the_collector_show_a_lagging_member(nodes):
     one, _, _ = await nodes.three()

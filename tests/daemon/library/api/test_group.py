@@ -44,6 +44,7 @@ def test_without_a_majority_the_error_states_the_outcome(tmp_path: Path) -> None
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_stale_read_never_sees_a_partly_restored_snapshot(tmp_path: Path) -> None:
     restoring, proceed = threading.Event(), threading.Event()
 
@@ -157,6 +158,7 @@ class Careless(Counter):
         return [2**number for number in super().apply(commands)]
 
 
+@pytest.mark.slow
 def test_results_are_equal_on_all_nodes_and_unencodable_ones_are_harmless(
     tmp_path: Path,
 ) -> None:
@@ -223,6 +225,7 @@ def test_a_failed_snapshot_affects_nothing_else(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO])
 def test_the_status_warns_while_snapshots_cannot_be_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
@@ -339,6 +342,7 @@ def test_a_call_from_another_thread_is_refused_and_not_executed(tmp_path: Path) 
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_task_follows_the_leader_and_ends_with_the_majority(tmp_path: Path) -> None:
     terms: list[int] = []
     active: set[int] = set()

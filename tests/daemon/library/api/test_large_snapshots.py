@@ -37,6 +37,7 @@ class LargeOnDisk(Large):
         return self.apply(commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "threaded"), [(Large, True), (LargeOnDisk, False)])
 @with_nodes
 async def test_saving_and_restoring_hold_only_a_few_chunks(nodes, make, threaded):

@@ -120,6 +120,7 @@ async def test_an_export_has_the_last_write_and_its_import_outranks_empty_groups
     assert await one.read("value") == 5
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_replica_that_was_removed_while_down_knows_it_and_forwards(nodes):
     one, _, _ = await nodes.three()
@@ -138,6 +139,7 @@ async def test_a_replica_that_was_removed_while_down_knows_it_and_forwards(nodes
         recover_groups(nodes.configs[3].data, [1])
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_recovery_of_a_replica_that_missed_its_removal_stops_no_other(nodes):
     one, _, _ = await nodes.three()
@@ -242,6 +244,7 @@ def test_a_void_deletion_stays_void_and_any_other_ends_the_recovered_group():
     assert before.with_deletions([deletion, *after.deletions]).ending is None
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_an_export_without_a_quorum_is_refused_unless_it_may_be_stale(nodes):
     one, _, _ = await nodes.three()
@@ -255,6 +258,7 @@ async def test_an_export_without_a_quorum_is_refused_unless_it_may_be_stale(node
     assert b"".join(read_export(nodes.path / "backup")) != b"[2, 2]"
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(nodes):
     one, two, _ = await nodes.three()
@@ -277,6 +281,7 @@ async def test_an_export_without_a_quorum_never_lacks_a_write_of_its_own_node(no
     assert b"".join(read_export(nodes.path / "backup")) == b"[2, 2]"
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_no_command_is_sent_for_a_replica_that_may_give_way(nodes):
     node = await nodes.start(1, (1, 2))
@@ -289,6 +294,7 @@ async def test_no_command_is_sent_for_a_replica_that_may_give_way(nodes):
     assert await proposing == await (await creating).read("value") == 1
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_survivor_exports_without_a_quorum(nodes):
     one, _, _ = await nodes.three()
@@ -339,6 +345,7 @@ async def test_a_replica_moves_and_a_node_without_one_calls_the_group(nodes):
     assert [each[:3] for each in nodes[4].stored_groups()] == [(1, "member", False)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("while_running", [False, pytest.param(True, marks=pytest.mark.long)])
 @with_nodes
 async def test_an_old_copy_of_a_directory_is_refused(nodes, while_running):
@@ -384,6 +391,7 @@ async def test_a_snapshot_copies_a_buffer_before_the_next_command(nodes):
     assert [*machine.save_snapshot(prepared)][-1] == b"old"
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_log_is_kept_while_a_follower_restores(nodes):
     restores, proceed = [], threading.Event()
@@ -429,6 +437,7 @@ def test_the_lock_example_does_not_use_a_lease_that_has_passed(monkeypatch):
     assert group.locks.acquire(69.0, "lock", "second", 10) is None
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_concurrent_creations_share_writes_and_idle_groups_share_a_cache(nodes, monkeypatch):
     writes, store = [], Catalog.store

@@ -36,6 +36,7 @@ async def test_all_who_wait_for_a_write_of_the_catalog_continue_together(nodes):
     assert await asyncio.gather(*map(save, range(1, 101))) == [100] * 100
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_replicas_that_wait_for_their_members_are_not_ticked(nodes):
     one, numbers = await nodes.start(1, (1, 2)), range(1, 6)
@@ -91,6 +92,7 @@ def watch_creation(how, count, seconds):
     return seen
 
 
+@pytest.mark.slow
 def test_groups_add_their_members_a_few_at_a_time(monkeypatch):
     monkeypatch.setattr(founding, "FOUNDINGS_MIN", 2)
     monkeypatch.setattr(founding, "FOUNDINGS_MAX", 3)
@@ -98,6 +100,7 @@ def test_groups_add_their_members_a_few_at_a_time(monkeypatch):
     assert max(sum(len(each.voters) < 3 for each in groups) for groups in seen) == 3
 
 
+@pytest.mark.slow
 def test_in_a_burst_each_group_is_founded_once_by_the_node_that_should_lead_it(monkeypatch):
     monkeypatch.setattr("rafterd.library.api.replicas.CHANGES_MAX", 2)
     monkeypatch.delattr(Replicas, "discard")

@@ -17,6 +17,7 @@ from tests.daemon.library.api.kit import closed, configs, started
 from tests.daemon.multiraft.machines import Counter
 
 
+@pytest.mark.slow
 def test_commands_of_all_nodes_are_applied_once_by_all(tmp_path: Path) -> None:
     async def main() -> None:
         nodes = [Node(config) for config in configs(tmp_path, 3).values()]
@@ -66,6 +67,7 @@ def test_a_restarted_node_resumes_from_its_snapshot_and_log(tmp_path: Path) -> N
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_an_added_node_catches_up_and_votes_and_a_removed_one_is_not_needed(
     tmp_path: Path,
 ) -> None:
@@ -93,6 +95,7 @@ def test_an_added_node_catches_up_and_votes_and_a_removed_one_is_not_needed(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_leadership_moves_to_the_node_that_is_named(tmp_path: Path) -> None:
     async def main() -> None:
         nodes = [Node(config) for config in configs(tmp_path, 3).values()]

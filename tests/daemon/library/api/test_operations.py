@@ -37,6 +37,7 @@ async def test_replicas_that_differ_get_the_state_of_the_majority_or_else_the_le
     assert await groups[2].propose(b"1", timeout=30) == kept + 1
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_machine_on_disk_that_cannot_be_reset_is_not_discarded(nodes, caplog):
     class Odd(Ledger):
@@ -56,6 +57,7 @@ async def first_difference(events):
         return await anext(each async for each in events if isinstance(each, ReplicasDiffer))
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_first_report_of_a_difference_names_the_wrong_replica(nodes):
     one, _, _ = await nodes.three(Digested)
@@ -78,6 +80,7 @@ async def test_a_member_without_a_digest_does_not_hide_a_difference(nodes, monke
     check.cancel()
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_new_group_does_not_inherit_the_difference_of_a_deleted_one(nodes):
     old = await nodes.three(Digested)
@@ -93,6 +96,7 @@ async def test_a_new_group_does_not_inherit_the_difference_of_a_deleted_one(node
         assert "differs" not in group.status().warning
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_nondeterministic_machine_is_detected_without_a_call(nodes):
     numbers = itertools.count()
@@ -107,6 +111,7 @@ async def test_a_nondeterministic_machine_is_detected_without_a_call(nodes):
     await until(lambda: group.status().warning)
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_replica_with_a_corrupt_log_is_rebuilt(nodes):
     one, _, three = await nodes.three()
@@ -127,6 +132,7 @@ async def test_a_replica_with_a_corrupt_log_is_rebuilt(nodes):
     assert await three.propose(b"1", timeout=30) == 2
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_replica_that_the_quorum_needs_is_not_discarded(nodes):
     one, _, _ = await nodes.three()
@@ -136,6 +142,7 @@ async def test_a_replica_that_the_quorum_needs_is_not_discarded(nodes):
     assert await one.propose(b"1", timeout=30) == 2
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_another_node_replaces_a_lost_one_in_all_groups(nodes):
     await nodes.three()
@@ -173,6 +180,7 @@ async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(node
     assert await three.propose(b"1", timeout=30) == 4
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_recovery_leaves_the_groups_alone_that_still_have_a_quorum(nodes):
     await nodes.three()
@@ -218,6 +226,7 @@ async def test_an_import_on_one_node_reaches_all_replicas_on_disk(nodes):
     await until(lambda: groups[0].members.voters == (1, 2, 3))
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_a_deletion_reaches_absent_nodes_and_frees_the_number(nodes):
     one, two, _ = await nodes.three()

@@ -191,6 +191,7 @@ def test_commands_that_no_router_sends_are_refused(command: list[bytes], is_writ
         check_commands([command], is_write)
 
 
+@pytest.mark.slow
 def test_replicas_agree_on_the_next_batch_however_large_the_kept_results_are() -> None:
     class Wordy(Counter):
         def apply(self, commands: Any) -> list[Any]:

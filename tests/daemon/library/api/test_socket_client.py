@@ -134,6 +134,7 @@ def test_a_second_node_does_not_take_over_the_socket(client, path, tmp_path):
     assert client.group(1).read("value") == 1
 
 
+@pytest.mark.slow
 def test_the_commands_export_delete_and_import_a_group(node, path, tmp_path):
     at, backup = ("--socket", path), tmp_path / "backup"
     assert json.loads(rafterd("library", "status", "--json", *at))[0]["role"] == "leader"
@@ -149,6 +150,7 @@ def test_the_commands_export_delete_and_import_a_group(node, path, tmp_path):
     assert node.join_group(1, Digested).propose(b"1") == 2
 
 
+@pytest.mark.slow
 def test_nodes_connect_once_a_wrong_certificate_is_reloaded(tmp_path, path):
     def config(node, directory, **settings):
         rafterd("cert", "node", directory, "--id", node)

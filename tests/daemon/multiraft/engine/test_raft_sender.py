@@ -139,6 +139,7 @@ def test_nothing_goes_to_a_node_whose_shards_are_unknown() -> None:
     assert not posted.flushed
 
 
+@pytest.mark.slow
 def test_no_item_has_more_messages_than_its_receiver_takes() -> None:
     posted = Posted()
     post = RaftSender(posted, Nodes(), unexpected)

@@ -83,6 +83,7 @@ def test_a_message_in_another_nodes_name_closes_the_link(tmp_path: Path) -> None
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("channel", "item"),
     [

@@ -57,6 +57,7 @@ def test_few_chunks_are_in_flight_and_each_is_reported_to_the_router() -> None:
     assert [reply.is_last for _, reply in bench.answers] == [False] * CHUNKS_IN_FLIGHT_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_slices", [False, True])
 def test_a_snapshot_between_any_two_chunks_restores_the_same_state(in_slices: bool) -> None:
     bench = leader()

@@ -63,6 +63,7 @@ def reply_of(results: list[Any]) -> Reply:
     return Reply(5, 1, ReplyStatus.DONE, 0, results, True, 2, 7)
 
 
+@pytest.mark.slow
 @given(st.lists(command, min_size=1, max_size=6))
 def test_a_request_arrives_as_it_was_sent(commands: list[list[bytes]]) -> None:
     sent = request_of(*commands)
@@ -76,12 +77,14 @@ def test_a_request_arrives_as_it_was_sent(commands: list[list[bytes]]) -> None:
     assert (got.is_read, got.size_bytes) == (sent.is_read, sent.size_bytes)
 
 
+@pytest.mark.slow
 @given(junk)
 def test_junk_is_never_taken_for_a_request(item: Any) -> None:
     with pytest.raises(PayloadError):
         decode_request(item, ORIGIN, KV_RULES)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 8), junk)
 def test_a_request_with_one_field_replaced_is_decoded_or_refused(field: int, value: Any) -> None:
     item = encode_request(request_of([b"SET", b"k", b"v"], [b"GET", b"k"]))
@@ -170,12 +173,14 @@ def test_a_result_above_the_limit_goes_alone() -> None:
     assert len(encode_replies(reply_of([large]))) == 1
 
 
+@pytest.mark.slow
 @given(junk)
 def test_junk_is_never_taken_for_a_reply(item: Any) -> None:
     with pytest.raises(PayloadError):
         decode_reply(item)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 7), junk)
 def test_a_reply_with_one_field_of_another_kind_is_refused(field: int, value: Any) -> None:
     item = encode_replies(reply_of([1]))[0]

@@ -69,6 +69,7 @@ def send_once(loop_kind: str, source_base: Path, target: SnapshotStore) -> list[
     return run(loop_kind, main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop_kind", LOOPS)
 @pytest.mark.parametrize("content", CONTENTS)
 def test_a_snapshot_arrives_byte_for_byte_and_in_use(

@@ -300,6 +300,7 @@ class Nodes:
             await self.write(3)
 
 
+@pytest.mark.slow
 def test_a_late_node_catches_up_by_snapshot_and_can_lead(tmp_path: Path) -> None:
     async def main() -> None:
         async with Nodes(tmp_path) as nodes:
@@ -330,6 +331,7 @@ def test_a_late_node_catches_up_by_snapshot_and_can_lead(tmp_path: Path) -> None
     run(main())
 
 
+@pytest.mark.slow
 def test_the_log_knows_while_a_snapshot_is_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -425,6 +427,7 @@ def test_an_abandoned_partial_snapshot_expires(
     run(main())
 
 
+@pytest.mark.slow
 def test_a_receiver_with_a_full_disk_is_reported_and_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -161,6 +161,7 @@ def test_a_saturated_shard_passes_new_connections_on_if_it_can(
         assert shards.servers[1].front_end.clients.connections_total == (state != "saturated")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sent",
     [

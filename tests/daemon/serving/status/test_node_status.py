@@ -181,6 +181,7 @@ def test_unanswered_requests_are_limited_and_dropped_when_the_link_breaks(bench:
     assert bench.post.posted == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "item",
     [
@@ -229,6 +230,7 @@ def test_an_answer_counts_once_and_from_a_node_that_was_asked(bench: Bench) -> N
     assert slot.waiting == 0
 
 
+@pytest.mark.slow
 def test_too_many_status_requests_are_refused(bench: Bench) -> None:
     slots = [bench.request() for _ in range(REQUESTS_MAX)]
     refused = bench.request()

@@ -1,5 +1,7 @@
 """Administrative commands at a server while a node is down or damaged."""
 
+import pytest
+
 from rafterd.cluster_map.requests import REQUESTS_MAX
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from tests.sim.idle import kill
@@ -18,6 +20,7 @@ def test_commands_that_may_cost_a_quorum_need_force() -> None:
         assert ask(cluster, 1, "RAFTER.NODE REPLICATION 2 FORCE") == ["OK"]
 
 
+@pytest.mark.slow
 def test_a_damaged_replica_does_not_count_for_a_quorum() -> None:
     with scripted() as cluster:
         kill(cluster, cluster.nodes[3])

@@ -27,6 +27,7 @@ from tests.support.waiting import until
 HOUR = 3600
 
 
+@pytest.mark.slow
 def test_a_gateway_serves_every_kind_of_command_without_a_file(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
@@ -92,6 +93,7 @@ def test_discovery_names_only_the_gateway(tmp_path: Path) -> None:
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_seconds", [HOUR, -HOUR])
 def test_the_clock_of_a_gateway_counts_for_nothing(tmp_path: Path, error_seconds: int) -> None:
     async def main() -> None:
@@ -107,6 +109,7 @@ def test_the_clock_of_a_gateway_counts_for_nothing(tmp_path: Path, error_seconds
     run(main())
 
 
+@pytest.mark.slow
 def test_info_reports_the_data_of_a_node_and_the_clients_of_the_gateway(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:

@@ -41,6 +41,7 @@ def churn(rounds: int, allocator: str = "pymalloc") -> list[int]:
     return [*map(int, output.split())]
 
 
+@pytest.mark.slow
 def test_a_survivor_keeps_its_pool_resident_and_not_its_arena() -> None:
     mapped, resident, _ = churn(1)
     assert resident < 5 < 15 < mapped

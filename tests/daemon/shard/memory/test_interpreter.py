@@ -54,6 +54,7 @@ def mib_given_back(block_mib: int = 1, **environment: str) -> int:
     return int(subprocess.check_output(command, env=os.environ | environment))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block_mib", [1, 64])
 def test_a_shard_keeps_the_memory_that_it_frees(block_mib: int) -> None:
     assert mib_given_back(block_mib) <= 1
@@ -63,6 +64,7 @@ def test_no_small_blocks_wait_to_be_joined() -> None:
     assert int(subprocess.check_output([sys.executable, "-c", SMALL_BLOCKS])) == 0
 
 
+@pytest.mark.slow
 def test_the_environment_can_have_the_memory_given_back() -> None:
     assert mib_given_back(MALLOC_TRIM_THRESHOLD_="131072") >= 60
 

@@ -50,6 +50,7 @@ def test_bounds_are_parsed_more_leniently_than_values(text: bytes, bound: float)
     assert parse_bound(text) == bound
 
 
+@pytest.mark.slow
 def test_short_texts_are_read_as_python_reads_them() -> None:
     random = Random(1)
     for _ in range(20_000):

@@ -1,6 +1,7 @@
 import math
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -54,6 +55,7 @@ def test_reads_and_writes_agree_on_what_is_inside(
             assert math.isclose(*lengths, rel_tol=1e-7, abs_tol=1e-7)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 @given(PLACES, st.floats(0, 2 * math.pi), st.floats(0, 0.99), st.floats(1, 3e6))
 def test_cells_cover_a_circle_within_the_map(
     center: Place, direction: float, part: float, radius: float
@@ -69,6 +71,7 @@ def test_cells_cover_a_circle_within_the_map(
         assert_is_covered(circle, place)
 
 
+@pytest.mark.slow
 def test_narrowed_ranges_lose_no_member_that_the_cells_have() -> None:
     draw, inside = random.Random(1), 0
     for _ in range(600):

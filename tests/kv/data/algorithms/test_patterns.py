@@ -90,6 +90,7 @@ def test_a_long_partial_match_is_not_retried_at_every_position(token: bytes, end
     assert matches(b"a" * 90_000 + b"b")
 
 
+@pytest.mark.slow
 def test_long_runs_between_stars_match_as_in_fnmatch() -> None:
     generator = random.Random(1)
     words = [b"*" + b"a" * 66, b"*" + b"a?" * 33, b"[ab]", b"b", b"*"]
@@ -112,6 +113,7 @@ def test_a_short_partial_match_is_not_retried_all_over_a_long_key() -> None:
     assert len(reads) < 20_000
 
 
+@pytest.mark.slow
 def test_the_search_for_long_keys_agrees_with_fnmatch_at_both_ends() -> None:
     generator = random.Random(2)
     middle = b"c" * 130

@@ -35,6 +35,7 @@ COMMAND = st.one_of(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, max_size=8))
 def test_blocking_commands_pop_what_redis_pops(

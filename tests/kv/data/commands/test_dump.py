@@ -52,6 +52,7 @@ READ = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", MADE)
 def test_keys_move_in_both_directions(pair: Pair, key: bytes) -> None:
     pair.clear()

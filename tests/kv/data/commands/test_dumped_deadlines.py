@@ -36,6 +36,7 @@ def test_commands_take_and_return_wall_clock_times(line: str) -> None:
     assert group.run("HGET h EXAT") == b"5"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3000])
 def test_dumps_and_backups_hold_wall_clock_times(count: int) -> None:
     group, deadlines = Group(), {b"0": 3_000_000, b"1": 2_000_000}

@@ -19,6 +19,7 @@ def test_a_million_digits_before_a_letter_are_refused(prefix: bytes) -> None:
     assert "not a valid float" in results_of(b"ZADD k " + prefix + b"1" * 10**6 + b"z a")[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -41,6 +42,7 @@ def test_repetitions_take_little_memory(lines: tuple[bytes, ...]) -> None:
         tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("elements", "gets"), [(100, 50), (5000, 1), (30_000, 30_000)])
 def test_sort_refuses_to_store_more_than_the_limit(elements: int, gets: int) -> None:
     sort = b"SORT k" + b" GET w*" * gets + b" STORE j"
@@ -49,6 +51,7 @@ def test_sort_refuses_to_store_more_than_the_limit(elements: int, gets: int) -> 
     assert results[-1] == 0
 
 
+@pytest.mark.slow
 def test_sort_yields_between_the_lookups_of_few_elements() -> None:
     update = entry(b"RPUSH k" + b" 1" * 300, b"SORT k" + b" GET #" * 300 + b" STORE j")
     assert len([*KeyValueMachine().update_incrementally(update)]) > 100
@@ -75,6 +78,7 @@ def test_a_huge_reply_is_returned_once_and_stays_out_of_snapshots() -> None:
 LONG = b"a" * 60_000 + b"b"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "read", "expected"),
     [

@@ -102,6 +102,7 @@ def test_a_time_to_live_counts_from_the_time_of_the_entry() -> None:
     assert group.run("OBJECT|ENCODING ENCODING h") == b"listpackex"
 
 
+@pytest.mark.slow
 def test_commands_with_many_fields_have_a_result_for_each() -> None:
     group, names = Group(), [str(number) for number in range(1500)]
     assert group.run(f"HSETEX h FNX FIELDS 1500 {' v '.join(names)} v") == 1

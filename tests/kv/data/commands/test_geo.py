@@ -67,6 +67,7 @@ def test_a_large_search_matches_the_results_and_order_of_redis(pair: Pair) -> No
         pair.run([(b"GEOSEARCH", b"g", b"FROMLONLAT", *place(), *by, b"m", *words)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [b"ASC", b"DESC"])
 @pytest.mark.parametrize("count", [b"1", b"5", b"16", b"37"])
 def test_any_sorts_only_the_first_that_were_found(pair: Pair, order: bytes, count: bytes) -> None:

@@ -1,5 +1,6 @@
 """Hashes, beside a real redis-server."""
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -7,6 +8,7 @@ from tests.differential.hashes import COMMAND
 from tests.kv.differential import Pair
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=40))
 def test_hashes_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:

@@ -56,6 +56,7 @@ def test_the_cached_estimate_of_a_redis_value_is_used(pair: Pair) -> None:
     pair.run([[b"PFADD", b"a", b"x"], [b"GET", b"a"], [b"PFCOUNT", b"a"]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("register", [63, 52, 51, 50, 47, 46])
 def test_impossible_register_values_are_counted_as_in_redis(pair: Pair, register: int) -> None:
     pair.clear()
@@ -77,6 +78,7 @@ def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
     assert pfadd(keyspace, [b"PFADD", b"a", elements[0]], 0) == 0
 
 
+@pytest.mark.slow
 def test_a_long_damaged_value_is_copied_for_few_elements_in_each_slice() -> None:
     keyspace = KeySpace()
     keyspace.replace(b"a", EMPTY[:16] + b"\x80" * (1 << 20))  # far more runs than registers

@@ -12,6 +12,7 @@ NUMBERS = [b"%d" % number for number in range(2000)]
 SHORT, LONG = b"x" * 64, b"x" * 65
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

@@ -94,6 +94,7 @@ def documents() -> Documents:
     return documents
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", READS)
 def test_a_read_has_the_reply_of_redis(documents: Documents, line: str) -> None:
     assert documents.run(f"JSON.{line}") == READS[line]
@@ -204,12 +205,14 @@ def test_a_filter_compares_many_elements_with_a_value_elsewhere() -> None:
     assert documents.run("JSON.GET k $.items[?(@.price==$.two[*]||$.none)].price") == b"[]"
 
 
+@pytest.mark.slow
 def test_passing_members_that_contain_the_wanted_name_counts_as_work() -> None:
     documents = Documents(json.dumps({number: {"x": 1} for number in range(1000)}))
     assert documents.run("JSON.GET k $.x") == b"[]"
     assert "steps" in documents.run("JSON.GET k", "$[{}]".format(",".join(["'x'"] * 100)))
 
 
+@pytest.mark.slow
 def test_the_names_of_a_refused_object_are_freed_in_slices() -> None:
     text = b"{%b," % b",".join([b'"%d":1' % number for number in range(40_000)])
     result = Documents().begin("JSON.SET k $", text)
@@ -218,6 +221,7 @@ def test_the_names_of_a_refused_object_are_freed_in_slices() -> None:
     assert max(blocks) - blocks[-1] > 30_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [
@@ -304,6 +308,7 @@ MODELS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 50)))
 def test_nested_matches_change_as_python_objects_would(seed: int) -> None:
     draw = random.Random(seed)

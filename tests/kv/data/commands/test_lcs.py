@@ -24,6 +24,7 @@ def test_it_finds_what_redis_finds(
     pair.run([[b"LCS", b"a", other, *options] for other in (b"b", b"none", b"hash")])
 
 
+@pytest.mark.slow
 def test_long_strings_are_compared_and_longer_ones_refused(pair: Pair) -> None:
     first = b"".join(b"%d" % (number * number) for number in range(600))
     second = b"".join(b"%d" % (number * 7919) for number in range(900))

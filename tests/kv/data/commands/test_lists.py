@@ -16,6 +16,7 @@ def test_lists_answer_as_those_of_redis(pair: Pair, commands: list[list[bytes]])
     pair.run([*OTHERS, *commands, [b"LRANGE", b"l", b"0", b"-1"], [b"LRANGE", b"m", b"0", b"-1"]])
 
 
+@pytest.mark.slow
 def test_long_lists_answer_as_those_of_redis(pair: Pair) -> None:
     pair.clear()
     numbers = [b"%d" % (number % 1000) for number in range(5000)]

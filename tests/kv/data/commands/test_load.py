@@ -42,6 +42,7 @@ def seen(commands: list[Command], keys: list[bytes]) -> list[object]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replace", [False, True])
 @pytest.mark.parametrize("seed", range(3))
 def test_it_has_the_effect_of_a_command_for_each_key(seed: int, replace: bool) -> None:
@@ -107,6 +108,7 @@ def test_an_invalid_time_is_refused(time: bytes) -> None:
     assert execute(KeySpace(), b"RAFTER.LOAD", b"k", time, b"$1") == [-1]
 
 
+@pytest.mark.slow
 def test_a_damaged_value_is_refused_or_stored_as_restore_would() -> None:
     draw, accepted = random.Random(1), 0
     samples: list[Value] = [

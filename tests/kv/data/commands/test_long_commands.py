@@ -111,6 +111,7 @@ def test_a_value_is_not_packed_while_a_command_empties_it() -> None:
     assert outcome.results == [NUMBERS[:INLINE_BUDGET]]
 
 
+@pytest.mark.slow
 def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
     replica = Replica("x2")
     replica.run((b"XTRIM", b"x2", b"MAXLEN", b"0"))
@@ -165,6 +166,7 @@ def test_a_long_read_in_a_repeated_batch_does_not_see_the_next_batch(
     assert seen[0] == seen[1]
 
 
+@pytest.mark.slow
 def test_the_result_of_a_long_pop_is_cached_for_a_retry() -> None:
     """Also in an image; it is freed in parts once the client's node has it."""
     replica, other = Replica("s1"), KeyValueMachine()
@@ -188,6 +190,7 @@ def test_the_result_of_a_long_pop_is_cached_for_a_retry() -> None:
     assert sum(map(len, kept.allocations())) == 9000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [b"s1", b"z1", b"l1", b"h1"])
 def test_large_values_are_restored_in_slices(key: bytes) -> None:
     replica = Replica(key.decode())
@@ -222,6 +225,7 @@ def test_scripts_and_transactions_execute_them_in_slices_as_well(line: str) -> N
     assert together.run((b"INCR", b"n"), is_leader=False) == [3]
 
 
+@pytest.mark.slow
 def test_a_consumer_is_removed_in_slices() -> None:
     replica = Replica("x2")
     removal = (b"XGROUP|DELCONSUMER", b"DELCONSUMER", b"x2", b"g", b"c")
@@ -270,6 +274,7 @@ def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
     assert max(map(len, parts)) <= PAGE_VALUES
 
 
+@pytest.mark.slow
 def test_a_nearest_search_allocates_and_frees_little_per_slice() -> None:
     replica = Replica("g1")
     command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()

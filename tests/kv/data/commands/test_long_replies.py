@@ -122,6 +122,7 @@ def test_a_collection_changes_in_place_when_its_long_replies_are_made() -> None:
     assert _value(keyspace, b"set") is value
 
 
+@pytest.mark.slow
 def test_sorted_sets_keep_their_order_when_they_change_beside_a_long_reply() -> None:
     keyspace = _filled(b"zset")
     reply = _run(keyspace, [b"ZRANGE", b"zset", b"0", b"-1"])
@@ -135,6 +136,7 @@ def test_sorted_sets_keep_their_order_when_they_change_beside_a_long_reply() -> 
     assert len(values) == COUNT
 
 
+@pytest.mark.slow
 def test_portions_are_small_and_divide_no_pair() -> None:
     keyspace = _filled(b"hash")
     for field in range(30):

@@ -17,6 +17,7 @@ def sorted_by(keyspace: KeySpace, options: str) -> Result:
     return result.whole() if isinstance(result, LongResult) else result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["ASC", "DESC"])
 @pytest.mark.parametrize(
     ("size", "count", "long_bytes"),

@@ -14,6 +14,7 @@ LONG = b"\0" + random.Random(1).randbytes(2 << 20)
 SIZE = len(LONG)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "command", "result", "after"),
     [
@@ -80,6 +81,7 @@ def image(replica: Replica) -> bytes:
     return b"".join(replica.machine.save_snapshot(replica.machine.prepare_snapshot()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", split(WHATEVER_THE_VALUE))
 def test_a_command_that_does_not_need_the_bytes_of_a_string_copies_none(line: str) -> None:
     whole, divided = one_piece_and_blocks()
@@ -95,6 +97,7 @@ def test_a_command_that_does_not_need_the_bytes_of_a_string_copies_none(line: st
     assert image(divided) == image(whole)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", split(ON_THE_WHOLE_VALUE))
 def test_a_chunked_string_behaves_like_a_contiguous_one(line: str) -> None:
     whole, divided = one_piece_and_blocks()

@@ -46,6 +46,7 @@ def with_sorted_sets(count: int, *keys: str) -> KeySpace:
     return keyspace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1024, 1025, 3073])
 @pytest.mark.parametrize("options", [(0, -1), (0, -1, "REV"), ("+inf", "-inf", "BYSCORE", "REV")])
 def test_a_stored_range_is_its_members_added_in_turn(count: int, options: tuple[Any, ...]) -> None:
@@ -60,6 +61,7 @@ def test_a_stored_range_is_its_members_added_in_turn(count: int, options: tuple[
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1025, 2500])
 def test_a_stored_union_is_its_members_added_in_turn(count: int) -> None:
     keyspace, added = Databases().first, list[bytes]()
@@ -75,6 +77,7 @@ def test_a_stored_union_is_its_members_added_in_turn(count: int) -> None:
     assert state(keyspace, b"sorted") == state(keyspace, b"added sorted")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ZPOPMIN", "ZPOPMAX"])
 @pytest.mark.parametrize(("size", "count"), [(1500, 700), (3100, 300), (3100, 2950)])
 def test_popping_many_is_popping_one_after_another(name: str, size: int, count: int) -> None:
@@ -92,6 +95,7 @@ def test_popping_more_than_a_large_set_has_removes_its_key() -> None:
     assert keyspace.key_count == 0
 
 
+@pytest.mark.slow
 def test_a_hyperloglog_has_the_same_bytes_however_its_elements_are_grouped() -> None:
     keyspace = Databases().first
     for first in range(0, 2400, 400):  # it becomes dense on the way
@@ -129,6 +133,7 @@ def filled_twice(name: str, size: int, is_idle: bool) -> tuple[KeySpace, KeySpac
     return keyspaces
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["HSET", "SADD", "ZADD", "ZADD GT CH"])
 @pytest.mark.parametrize(
     ("size", "count", "is_idle"), [(1, 1100, False), (20, 3300, True), (900, 2500, True)]
@@ -161,6 +166,7 @@ def test_an_idle_collection_stays_compact_when_its_members_are_added_again(name:
     assert sizes[0] == sizes[1]
 
 
+@pytest.mark.slow
 def test_a_command_with_more_members_than_one_dict_gathers_adds_them_in_turn() -> None:
     keyspace, members = Databases().first, [b"%d" % at for at in range(GATHERED_MAX + 1500)]
     assert run(keyspace, "SADD", "together", *members) == len(members)
@@ -170,6 +176,7 @@ def test_a_command_with_more_members_than_one_dict_gathers_adds_them_in_turn() -
     assert run(keyspace, "SMEMBERS", "together")[1:] == [b"0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("add", "name"), [("HSET", "HDEL"), ("SADD", "SREM"), ("ZADD", "ZREM")])
 @pytest.mark.parametrize(
     ("size", "count", "is_idle"),
@@ -188,6 +195,7 @@ def test_removing_many_is_removing_one_after_another(
     assert state(together, b"copy") == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "reply"), [(b"HSET", 1500), (b"HDEL", 100)])
 def test_a_write_to_many_expired_fields_removes_them_in_slices(name: bytes, reply: int) -> None:
     keyspace, fields = filled_twice("HSET", 1600, False)[0], names(range(1600))
@@ -210,6 +218,7 @@ def test_deleting_many_fields_deletes_their_deadlines() -> None:
     assert value.first_deadline_ms() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("add", "many", "one"),
     [("HSET", "HMGET", "HGET"), ("SADD", "SMISMEMBER", "SISMEMBER"), ("ZADD", "ZMSCORE", "ZSCORE")],

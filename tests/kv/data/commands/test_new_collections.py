@@ -11,6 +11,7 @@ MEMBERS = ("", "a", "b", "7", "-7", "007", "300", "99999999", "9" * 19, "x" * 64
 SCORES = ("0", "-0", "1", "-2.5", "inf", "1e17", "70000")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["RPUSH k", "LPUSH k", "SADD k", "ZADD k", "ZADD k NX", "ZADD k GT CH"]
 )

@@ -18,6 +18,7 @@ VALUES: list[Value] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", VALUES, ids=lambda value: type(value).__name__)
 def test_values_of_each_type_come_back_whole_and_stay_equal(value: Value) -> None:
     kept = finish(keep_parts(iter([value])))

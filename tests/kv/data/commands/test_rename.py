@@ -18,6 +18,7 @@ def test_values_are_renamed_and_moved_as_in_redis(
     pair.run(commands)
 
 
+@pytest.mark.slow
 def test_a_copy_is_independent_of_its_original(pair: Pair) -> None:
     pair.clear()
     pair.run([(b"HSET", b"a", b"f%d" % number, b"1") for number in range(1500)])

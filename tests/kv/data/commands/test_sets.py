@@ -55,6 +55,7 @@ def members(popped: Result) -> list[Result]:
     return whole
 
 
+@pytest.mark.slow
 def test_replicas_pop_the_same_members_despite_a_concurrent_snapshot() -> None:
     machine, other = KeyValueMachine(), KeyValueMachine()
     apply(machine, 1, [b"SADD", b"s", *(b"m%d" % number for number in range(30_000))])

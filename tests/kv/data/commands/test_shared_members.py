@@ -37,6 +37,7 @@ def test_a_command_of_many_members_yields_sooner_while_a_snapshot_shares_its_val
     assert restored.hash() == digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "is_long"), [(3, False), (100, True)])
 def test_a_short_script_that_touches_many_shared_buckets_continues_in_slices(
     count: int, is_long: bool

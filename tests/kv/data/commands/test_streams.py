@@ -19,6 +19,7 @@ def test_entries_are_kept_as_redis_keeps_them(
     run_streams(pair, [*ENTRIES, *commands])
 
 
+@pytest.mark.slow
 def test_approximate_maxlen_removes_as_much_as_redis_does(pair: Pair) -> None:
     pair.clear()
     commands: list[tuple[bytes, ...]] = []
@@ -33,6 +34,7 @@ def test_approximate_maxlen_removes_as_much_as_redis_does(pair: Pair) -> None:
     run_streams(pair, commands)
 
 
+@pytest.mark.slow
 def test_approximate_minid_counts_the_deleted_end_of_a_chunk(pair: Pair) -> None:
     pair.clear()
     lines = [b"XADD s %d f v" % at for at in range(1, 351)]

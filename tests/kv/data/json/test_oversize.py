@@ -12,6 +12,7 @@ from rafter_kv.results import CommandError, LongCommand
 from tests.kv.data.json.kit import Documents, random_value, selected, text_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["$[*].x", "$[*].x[0]", "$[*].*[*]"])
 def test_an_oversized_set_within_all_elements_visits_none(path: str) -> None:
     count, value = 20_000, b'"%b"' % (b"x" * 30_000)
@@ -32,6 +33,7 @@ PATHS = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PATHS)
 @pytest.mark.parametrize("is_object", [False, True])
 def test_it_refuses_exactly_what_does_not_fit(monkeypatch, path: str, is_object: bool) -> None:
@@ -63,6 +65,7 @@ def limited(text: bytes, bytes_max: int, level: int = 6) -> Documents:
     return documents
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

@@ -87,6 +87,7 @@ def test_the_limit_of_size_applies_to_the_canonical_text() -> None:
     assert caught.value.line == TOO_LARGE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(2, 60)))
 def test_long_texts_are_parsed_in_runs_with_the_same_results_and_errors(seed: int) -> None:
     draw = random.Random(seed)

@@ -70,6 +70,7 @@ def test_an_expensive_path_is_refused(path: str) -> None:
         selected(path, b"[" * 100 + b'"%b"' % (b"x" * 2000) + b"]" * 100)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["$..*..*..*..x", "$..[?@..[?@..[?@..x]]]"])
 def test_repeated_descents_are_refused_after_the_work_of_a_few(path: str) -> None:
     def cost(path: str) -> int:
@@ -119,6 +120,7 @@ def random_segments(draw: random.Random, depth: int) -> str:
     return "".join(segments)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(2, 100)))
 def test_paths_select_what_a_library_for_rfc_9535_selects(seed: int) -> None:
     draw, matched = random.Random(seed), 0

@@ -49,6 +49,7 @@ def random_pattern(draw: random.Random, depth: int) -> str:
     return "".join(parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 50)))
 def test_patterns_match_what_they_match_in_python(seed: int) -> None:
     draw = random.Random(seed)
@@ -77,6 +78,7 @@ def test_a_known_transition_compares_no_sets_of_instructions() -> None:
     assert len({(id(found), edge) for found, edge in states}) == len(set(states)) < len(states)
 
 
+@pytest.mark.slow
 def test_a_pattern_with_too_many_states_is_refused() -> None:
     text = "".join(random.Random(1).choices("ab", k=3000))
     with pytest.raises(CommandError, match="simpler filter or regular expression"):

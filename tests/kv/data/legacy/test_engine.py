@@ -91,6 +91,7 @@ def test_random_numbers_and_time_come_from_the_log() -> None:
     assert len({str(number) for number in drawn[::6]}) > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_caught", [False, True])
 def test_an_endless_script_is_stopped_at_the_same_step(is_caught: bool) -> None:
     group = Group(replicas=2)
@@ -104,6 +105,7 @@ def test_an_endless_script_is_stopped_at_the_same_step(is_caught: bool) -> None:
     assert 1000 < int(count) < 4000
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_a_script_that_needs_too_much_memory_is_ended() -> None:
     group = Group(replicas=2)
@@ -143,6 +145,7 @@ def test_a_long_script_pauses_for_its_commands_as_for_its_instructions() -> None
     assert len(slices) > 10_000 * COMMAND_STEPS // SLICE_STEPS
 
 
+@pytest.mark.slow
 def test_a_script_pauses_while_it_gets_a_long_array_and_while_it_returns_it() -> None:
     members = [b"%d" % number for number in range(30_000)]
     replica = Replica()

@@ -9,6 +9,7 @@ from rafter_kv.data.machine.batch_rules import without_growth
 from tests.kv.data.lua_runtime.kit import Group
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "text"),
     [
@@ -45,6 +46,7 @@ def test_endless_writes_are_ended(command: str, monkeypatch: pytest.MonkeyPatch)
     assert group.eval(loop.format(command)) == "-ERR The script was ended: it wrote more than 2 MB"
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 def test_endless_concatenation_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(redis_library, "COLLECTED_BYTES_MAX", 64 << 20)

@@ -11,6 +11,7 @@ class Restart(ScriptStopped):
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Restart, GreenletExit, ValueError])
 @pytest.mark.parametrize("action", ["redis.pcall('a')", "while true do end"])
 @pytest.mark.parametrize(

@@ -27,6 +27,7 @@ def library(code: str, name: str = "lib") -> bytes:
 REGISTER = "redis.register_function"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [
@@ -138,6 +139,7 @@ def test_a_library_keeps_nothing_between_two_calls() -> None:
     assert [group.run("FCALL", "f", 0) for _ in range(3)] == [1, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_library_that_loops_ticks_and_is_refused() -> None:
     functions, calls = Functions(ScriptStore()), Calls()
     with pytest.raises(CommandError, match="FUNCTION LOAD timeout"):
@@ -145,6 +147,7 @@ def test_a_library_that_loops_ticks_and_is_refused() -> None:
     assert calls.ticks > 1000
 
 
+@pytest.mark.slow
 def test_a_library_that_allocates_without_end_is_stopped() -> None:
     source = library("local s = 'x' while true do s = s .. s end")
     with pytest.raises(ScriptStopped, match="memory"):

@@ -7,6 +7,7 @@ from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from tests.kv.data.lua_runtime.runtime_kit import OUT_OF_TICKS, Calls, run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [
@@ -36,6 +37,7 @@ def test_a_few_slow_instructions_tick(body: str) -> None:
         run(f"local a, x = ('\\0'):rep(1e6) local b = a .. 'x' {body}", calls=Calls(ticks_max=3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [
@@ -51,6 +53,7 @@ def test_a_script_cannot_catch_the_memory_limit(body: str) -> None:
         run(f"local s, t = ('x'):rep(1e6), {{}} for i = 1, 1e9 do pcall(function() {body} end) end")
 
 
+@pytest.mark.slow
 def test_garbage_does_not_count_against_the_limit() -> None:
     assert (
         run("local s, t = ('x'):rep(1e6), {} for i = 1, 400 do t[i % 50] = s .. i end return 1")

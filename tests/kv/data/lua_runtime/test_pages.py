@@ -42,6 +42,7 @@ def test_a_result_passes_through_a_script_unchanged(seed: int) -> None:
     assert run("return redis.call('x')", calls=Calls(lambda _: result)) == result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_decoding_gives_the_tables_that_the_lua_implementations_give(seed: int) -> None:
     draw = random.Random(seed)
@@ -55,6 +56,7 @@ def test_decoding_gives_the_tables_that_the_lua_implementations_give(seed: int) 
         assert run(shown % fast, data) == run(shown % slow, data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_encoding_gives_the_text_that_the_lua_implementation_gives(seed: int) -> None:
     draw = random.Random(seed)
@@ -66,6 +68,7 @@ def test_encoding_gives_the_text_that_the_lua_implementation_gives(seed: int) ->
     assert run(script, text) == run("local cjson = cjson.new() " + script, text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_packing_gives_the_bytes_that_the_lua_implementation_gives(seed: int) -> None:
     draw = random.Random(seed)
@@ -101,6 +104,7 @@ def test_unusual_tables_are_packed_the_same_on_both_paths(value: str) -> None:
     assert run(f"local t = {value} return cmsgpack.pack(t) .. '\\1' == cmsgpack.pack(t, 1)") == 1
 
 
+@pytest.mark.slow
 def test_a_large_table_is_packed_within_the_limit_on_memory() -> None:
     script = "local t = {} for i = 1, 1.2e6 do t[i] = 'a' end return #cmsgpack.pack(t)"
     assert run(script) == 2_400_005

@@ -112,10 +112,12 @@ def test_a_long_class_is_not_read_again_for_each_byte_of_a_long_text() -> None:
     assert new_state(0).execute(READ_IN_C, *sources) < 100_000
 
 
+@pytest.mark.slow
 def test_a_deep_pattern_is_an_error_and_no_crash() -> None:
     assert "stack overflow" in str(run("return ('a'):rep(1e5):find(('a?'):rep(1e5))"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "claim",
     [

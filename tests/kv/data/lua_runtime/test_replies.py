@@ -45,6 +45,7 @@ def test_a_shared_table_counts_each_time_it_is_returned() -> None:
         run("local t = {('x'):rep(1e5)} for i = 1, 60 do t = {t, t} end return t")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", ["s", "nil"])
 def test_the_strings_behind_a_nested_table_count_before_it_is_read(second: str) -> None:
     script = "local s, t = ('x'):rep(1e5), {} for i = 1, 32 do t[i] = s end "

@@ -25,6 +25,7 @@ def test_an_invalid_script_is_refused(source: bytes) -> None:
         load_script(source)
 
 
+@pytest.mark.slow
 def test_many_scripts_can_be_suspended_in_commands_and_ticks() -> None:
     main = getcurrent()
 

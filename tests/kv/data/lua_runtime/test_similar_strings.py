@@ -14,6 +14,7 @@ def answer(command: list[bytes]) -> Result:
     return [b"%06d" % number + b"x" * 1018 for number in range(first, last + 1)]
 
 
+@pytest.mark.slow
 def test_strings_from_commands_equal_those_that_the_script_builds() -> None:
     script = """local kept, other = {}, {}
         for round = 1, 300 do

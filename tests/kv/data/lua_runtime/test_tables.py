@@ -26,6 +26,7 @@ def test_a_result_that_does_not_fit_stops_the_script() -> None:
         run("pcall(redis.call, 'x')", calls=calls)
 
 
+@pytest.mark.slow
 def test_garbage_can_be_collected_in_the_middle_of_a_long_result() -> None:
     calls = Calls(lambda command: [bytes([n]) * (1 << 20) + command[0] for n in range(40)])
     assert run("local t for i = 1, 4 do t = redis.call(i) end return #t", calls=calls) == 40

@@ -56,6 +56,7 @@ def test_a_blob_holds_the_writes_alone_in_their_order() -> None:
     assert unpack_commands(batch.blob) == [tuple(SET), (b"DEL", b"k")]
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(st.binary(max_size=300), min_size=1, max_size=20), max_size=20),
     st.integers(0, WORD_MAX),
@@ -107,6 +108,7 @@ def test_a_batch_survives_the_wire(
     assert received.acknowledged_below == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "item",
     [

@@ -51,6 +51,7 @@ def test_commands_that_add_little_are_admitted(lines: str) -> None:
     assert not refusals(BITMAPS[0], *repeated(lines))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in TEMPLATES if kind not in ("script", "search")])
 def test_no_write_adds_much_more_than_its_declaration_says(kind: str) -> None:
     draw, size, state = random.Random(1), 2000, State()

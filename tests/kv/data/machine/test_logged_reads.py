@@ -36,6 +36,7 @@ def results(machine: KeyValueMachine, update: Update, *, in_slices: bool = False
     return [each.whole() if isinstance(each, PagedArray) else each for each in outcome.results]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_slices", [False, True])
 def test_logged_reads_agree_on_a_replica_restored_from_an_image(in_slices: bool) -> None:
     """There keys lie in another order, if they changed while the image was made."""

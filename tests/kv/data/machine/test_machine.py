@@ -221,6 +221,7 @@ def test_an_image_ends_in_an_error_when_the_state_is_replaced_meanwhile() -> Non
     assert read(machine, 2, b"GET other") == [b"v"]
 
 
+@pytest.mark.slow
 def test_a_state_may_be_replaced_on_another_thread_while_it_is_looked_at() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, *[b"SET k%d v PX 1000" % number for number in range(3000)])
@@ -280,6 +281,7 @@ def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None
     assert b"".join(machine.save_snapshot(prepared)) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_an_entry_yields_when_its_time_slice_ends(is_leader: bool) -> None:
     machines, log = (KeyValueMachine(), KeyValueMachine()), Log()
@@ -435,6 +437,7 @@ def test_what_the_leader_applied_and_looked_up_is_counted_once_and_nothing_of_a_
     assert (leader.take_counts(), follower.take_counts()) == ((0, 0, 1), (0, 0, 0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_incremental_and_immediate_apply_give_the_same_result(is_leader: bool) -> None:
     whole, sliced, log = KeyValueMachine(), KeyValueMachine(), Log()
@@ -499,6 +502,7 @@ def test_collections_are_the_same_after_an_image_that_was_made_while_they_change
     assert read(other, 0, b"HGET large f2", b"HLEN large") == [b"1", 3000]
 
 
+@pytest.mark.slow
 def test_lists_are_the_same_after_an_image_that_was_made_while_they_changed() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, *(b"RPUSH large %d" % number for number in range(20_000)))

@@ -123,6 +123,7 @@ def in_slices(machine: KeyValueMachine, update: Update) -> tuple[int, list[Batch
     return len([*work()]), outcomes
 
 
+@pytest.mark.slow
 def test_a_large_step_is_executed_in_slices_with_the_same_results() -> None:
     whole, sliced, follower = KeyValueMachine(), KeyValueMachine(), KeyValueMachine()
     commands = [[b"SET", b"%d" % number, b"v"] for number in range(3000)]

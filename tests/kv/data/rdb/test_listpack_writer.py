@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from rafter_kv.data.rdb.stream_writer import ListpackWriter
 numbers = st.integers(-(1 << 63), (1 << 63) - 1) | st.integers(-200, 200)
 
 
+@pytest.mark.slow
 @given(st.lists(numbers | st.binary()))
 def test_numbers_and_strings_come_back_in_their_order(elements: list[int | bytes]) -> None:
     writer = ListpackWriter()

@@ -18,6 +18,7 @@ def test_each_form_of_an_element_is_read_from_a_ziplist() -> None:
     assert unpack_ziplist(ziplist([])) == []
 
 
+@pytest.mark.slow
 def test_more_elements_than_the_header_can_count_are_read() -> None:
     many = [b"1"] * 70_000
     assert unpack_ziplist(ziplist(many)) == many

@@ -32,6 +32,7 @@ from tests.kv.data.rdb.kit import SETTINGS, sealed
 from tests.support.redis_server import running_redis
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", SETTINGS)
 def test_payloads_of_redis_are_read_and_ours_are_restored_by_it(
     settings: str, tmp_path: Path
@@ -93,6 +94,7 @@ values: st.SearchStrategy[Value] = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(values)
 def test_a_payload_preserves_the_whole_value(value: Value) -> None:
     assert load(dump(value)) == value
@@ -106,6 +108,7 @@ def test_a_string_in_slices_is_the_same_payload(size: int) -> None:
     assert sum(1 for _ in dump_incrementally(size, parts)) >= size >> 18
 
 
+@pytest.mark.slow
 @given(values, st.data())
 def test_an_altered_payload_is_refused_whether_or_not_its_checksum_is_right(
     value: Value, data: st.DataObject

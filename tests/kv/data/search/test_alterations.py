@@ -40,6 +40,7 @@ def being_altered() -> tuple[Store, Shard]:
     return store, shard
 
 
+@pytest.mark.slow
 def test_the_former_index_is_freed_only_after_its_searches() -> None:
     store, shard = being_altered()
     freed: list[object] = []
@@ -55,6 +56,7 @@ def test_the_former_index_is_freed_only_after_its_searches() -> None:
     assert former.index in freed
 
 
+@pytest.mark.slow
 def test_the_former_index_counts_as_one_that_a_restarted_replica_lacks() -> None:
     machine = being_altered()[1].machine
     machine.index_builder.rest(machine, None)

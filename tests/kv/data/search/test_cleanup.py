@@ -11,6 +11,7 @@ from rafter_kv.data.values.hash_value import HashValue
 from tests.kv.data.search.kit import indexed, words_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [ALONE, IN_PORTIONS + ALONE])
 def test_a_dropped_search_lets_its_index_change_again(step: bytes) -> None:
     store = indexed("t TAG", *[f"HSET k{at} t x" for at in range(300)])

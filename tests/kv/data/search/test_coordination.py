@@ -50,6 +50,7 @@ def tokens() -> Store:
     return indexed(schema, "HSET a kind token body word", "HSET b kind other body word", count=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "commands",
     [

@@ -26,6 +26,7 @@ def with_room(room_bytes: int, evicts: bool = False) -> tuple[Store, Shard]:
     return store, shard
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deleted", [0, 200])
 def test_a_build_that_does_not_fit_frees_its_memory_until_there_is_room(deleted: int) -> None:
     store, shard = with_room(ALL_BYTES // 2)

@@ -79,6 +79,7 @@ def test_an_installed_snapshot_replaces_the_index() -> None:
     assert store.keys("@t:{x}") == ["d:z"]
 
 
+@pytest.mark.slow
 def test_each_key_is_found_in_one_group_throughout_a_migration() -> None:
     move, keys = Move(HALF), sorted(f"k{number}" for number in range(40))
     source, target = Store(groups=[move.source]), Store(groups=[move.target])
@@ -118,6 +119,7 @@ def run_background(group: Group, turns: int) -> None:
     assert not errors
 
 
+@pytest.mark.slow
 def test_a_search_is_refused_until_the_background_job_has_built_the_index() -> None:
     count = SCANNED_INLINE_MAX + 500
     store = filled(count)

@@ -34,6 +34,7 @@ def ask(store: Store, step: bytes, context: bytes = b"") -> object:
     return finish(store.asking([[b"RAFTER.SEARCH", step, b"", context, *words_of(SUM)]]))[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tick_seconds", "pins", "write", "reply"),
     [
@@ -94,6 +95,7 @@ def test_a_search_that_only_waited_for_indexing_is_tried_again() -> None:
     assert store.ask(SUM) == CROWDED
 
 
+@pytest.mark.slow
 def test_a_search_does_not_lose_the_slots_that_are_handed_over_meanwhile() -> None:
     store, _ = slow_store(SLOW)
     move = Move(HALF)

@@ -11,6 +11,7 @@ def filled() -> Store:
     return store
 
 
+@pytest.mark.slow
 def test_many_indexes_cost_about_as_much_as_one_of_the_same_documents() -> None:
     costs = []
     for prefixes in (["''"], [f"{at}:" for at in range(50)]):

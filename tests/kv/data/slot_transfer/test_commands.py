@@ -37,6 +37,7 @@ def shown(group: Group) -> set[bytes]:
     return keys
 
 
+@pytest.mark.slow
 def test_each_key_is_visible_in_one_group_before_and_after_the_handover() -> None:
     move = copied()
     assert (shown(move.source), shown(move.target)) == (KEYS, set())
@@ -44,6 +45,7 @@ def test_each_key_is_visible_in_one_group_before_and_after_the_handover() -> Non
     assert (shown(move.source), shown(move.target)) == (KEYS - MOVING, MOVING)
 
 
+@pytest.mark.slow
 def test_an_ended_migration_leaves_nothing_and_cannot_begin_again() -> None:
     move = copied()
     move.end()
@@ -51,6 +53,7 @@ def test_an_ended_migration_leaves_nothing_and_cannot_begin_again() -> None:
     assert move.target.migrate(SWEEP, attempt=9) == commands.ENDED
 
 
+@pytest.mark.slow
 def test_a_later_attempt_shuts_out_an_earlier_one() -> None:
     move = copied()
     move.target.migrate(SWEEP, attempt=2)
@@ -58,6 +61,7 @@ def test_a_later_attempt_shuts_out_an_earlier_one() -> None:
     assert move.send() == move.target.migrate(SWEEP) == commands.SUPERSEDED
 
 
+@pytest.mark.slow
 def test_nothing_is_swept_while_a_handover_is_prepared() -> None:
     move = copied()
     move.target.run("RAFTER.HOLD 5 2 0 0", [HANDOVER, b"1", b"1", b"2", move.table.pack()])
@@ -66,6 +70,7 @@ def test_nothing_is_swept_while_a_handover_is_prepared() -> None:
     assert shown(move.target) == MOVING
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"])
 def test_a_copy_does_not_go_on_after_its_database_was_flushed_or_swapped(command: str) -> None:
     move = copied()
@@ -81,6 +86,7 @@ def test_a_chunk_after_a_missing_one_is_refused() -> None:
     assert copied().target.migrate(COPY, 7, 0, b"") == commands.DISTURBED
 
 
+@pytest.mark.slow
 def test_a_key_that_expired_at_the_source_stays_expired_under_a_slower_clock() -> None:
     move = copied()
     move.source.now_ms += 9000
@@ -112,6 +118,7 @@ def test_moved_keys_cause_no_events_but_invalidate_caches_and_watches() -> None:
     assert move.source.machine.are_unchanged([b"0", kept, tokens[1]], 0)
 
 
+@pytest.mark.slow
 def test_a_forced_table_keeps_hidden_keys_of_its_slots_and_drops_all_others() -> None:
     move = copied()
     for number, group, keys in [(1, move.source, KEYS - MOVING), (2, move.target, MOVING)]:

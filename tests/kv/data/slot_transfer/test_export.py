@@ -37,6 +37,7 @@ def test_the_target_gets_exactly_what_random_commands_leave_during_the_copy(
         move.finish()
 
 
+@pytest.mark.slow
 def test_writes_to_a_large_collection_travel_without_the_collection() -> None:
     move = Move()
     move.source.run([b"RPUSH", b"q", *MEMBERS], [b"SADD", b"s", *MEMBERS], "SETBIT b 8000000 1")
@@ -50,6 +51,7 @@ def test_writes_to_a_large_collection_travel_without_the_collection() -> None:
     assert move.sent_bytes < 1000
 
 
+@pytest.mark.slow
 def test_a_collection_may_change_while_its_parts_are_sent() -> None:
     move = Move()
     move.source.run([b"RPUSH", b"q", *MEMBERS * 4])
@@ -121,6 +123,7 @@ def test_a_stream_arrives_with_its_producers_and_released_entries(is_followed: b
     assert [entry[0] for entry in claimed[2]] == [b"2-1", b"3-1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("source", "target"), [(4, 0), (4, 4), (4, 5), (5, 4), (5, 5)])
 def test_a_write_is_repeated_at_the_level_of_the_source(source, target, monkeypatch) -> None:
     move, levels, xadd = Move(), set(), OPERATIONS[b"XADD"]

@@ -1,5 +1,6 @@
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -27,6 +28,7 @@ def take_all(deadlines: Deadlines, now_ms: int) -> list[tuple[int, bytes]]:
     return taken
 
 
+@pytest.mark.slow
 @given(CHANGES, st.integers(0, 25))
 def test_expiry_order_does_not_depend_on_past_changes(
     changes: list[tuple[int, bytes, int | None]], now_ms: int
@@ -68,6 +70,7 @@ def test_a_large_bucket_expires_by_deadline_and_then_by_key() -> None:
         truth = {key: ms for key, ms in truth.items() if ms > now_ms + 10}
 
 
+@pytest.mark.slow
 def test_outdated_entries_do_not_pile_up() -> None:
     deadlines = Deadlines(BUCKETS)
     for deadline_ms in range(100_000, 0, -1):

@@ -132,6 +132,7 @@ def test_groups_and_producers_of_a_large_stream_move_and_nothing_is_stored_twice
     assert group.digest() == digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_stream_that_is_consumed_while_it_moves_stays_equal(seed: int) -> None:
     group, other, draw = consumed_stream(), consumed_stream(), Random(seed)
@@ -186,6 +187,7 @@ def test_a_key_that_is_removed_while_it_moves_stays_away(removal: bytes) -> None
     assert read(machine, 2, b"EXISTS k") == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removal", [b"FLUSHALL", b"DEL k", None])
 def test_data_that_is_removed_while_it_moves_is_freed_in_parts(removal: bytes | None) -> None:
     parts: list[Sized] = []
@@ -212,6 +214,7 @@ def test_an_empty_group_takes_a_step_so_that_many_make_no_long_pause() -> None:
     assert [*KeyValueMachine().defragmenting()] == [False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", TYPES)
 def test_long_members_take_little_more_than_their_estimate(kind: str) -> None:
     tracemalloc.start()

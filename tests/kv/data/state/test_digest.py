@@ -38,6 +38,7 @@ def value(digest: StateDigest) -> int:
         return finish(digest.compute())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_change_alters_later_digests_and_not_one_in_progress(change: str) -> None:
     group = group_with(*CONTENT)

@@ -101,6 +101,7 @@ def content(group: Group) -> dict[bytes, Any]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follows_all", [False, True])
 def test_a_migration_keeps_fields_that_were_renewed_before_they_expired(follows_all: bool) -> None:
     writes = (

@@ -25,6 +25,7 @@ def kept(result: Any) -> Any:
     return finish(in_parts(msgpack.unpackb(msgpack.packb(result))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "result", [*LONG_RESULTS, bytes(5 * CHUNK_BYTES), [None, -1, 0.5, "+OK", [], True]], ids=len
 )
@@ -35,6 +36,7 @@ def test_a_chunked_body_matches_msgpack(result: Any) -> None:
     assert [*map(unpacked, bodies_in(chunks_of([body])))] == [[1, [[result]]]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", LONG_RESULTS, ids=len)
 def test_a_long_result_from_an_image_is_in_parts_and_weighs_the_same(result: Any) -> None:
     found = kept(result)

@@ -117,6 +117,7 @@ def test_hidden_keys_are_not_reported_as_written_but_their_handover_is() -> None
     assert recorder.reports == [(0, HANDED_OVER, b"")]
 
 
+@pytest.mark.slow
 def test_no_observer_is_left_when_its_use_has_ended() -> None:
     move = Move(HALF)
     machine = move.source.machine

@@ -25,6 +25,7 @@ def test_a_scan_returns_each_key_exactly_once() -> None:
     assert sorted(found) == sorted(keys_of(keyspace, 0))
 
 
+@pytest.mark.slow
 @settings(max_examples=50)
 @given(st.data())
 def test_a_scan_misses_no_key_that_stays_while_others_come_and_go(data: st.DataObject) -> None:
@@ -64,6 +65,7 @@ def test_a_position_out_of_range_is_refused(position: int) -> None:
         page_of(KeySpace(), position, 1, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [10, 700, 2900])
 def test_a_large_bucket_is_scanned_in_slices_and_each_of_its_keys_once(count: int) -> None:
     keyspace = KeySpace()

@@ -94,6 +94,7 @@ def test_a_released_keyspace_drops_its_frozen_keys_and_stays_readable() -> None:
     assert contents(keyspace) == expected
 
 
+@pytest.mark.slow
 def test_data_kept_for_an_image_is_not_tracked_by_the_garbage_collector() -> None:
     keyspace = filled(5000)
     for number in range(0, 5000, 2):
@@ -122,6 +123,7 @@ OPERATIONS: dict[str, Callable[[KeySpace, bytes, int], object]] = {
 }
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.sampled_from(sorted(OPERATIONS)), NAMES, st.integers(1, 5)), max_size=40)
 )
@@ -165,6 +167,7 @@ def test_collections_that_are_used_once_are_packed_soon_and_unpacked_when_they_a
     assert used_bytes > 0 == keyspace.used_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tiny_count", [1, 10, 30, 100])
 def test_large_new_collections_are_packed_as_soon_behind_tiny_ones(tiny_count: int) -> None:
     keyspace = KeySpace()
@@ -195,6 +198,7 @@ def test_looking_up_a_long_idle_list_does_not_pack_a_backlog_of_tiny_collections
     assert packed_count(keyspace) - before < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_write", [False, True])
 def test_idle_sorted_sets_that_are_used_again_stay_bounded_behind_tiny_collections(is_write):
     def scores(shift):
@@ -230,6 +234,7 @@ def test_collections_in_use_are_not_driven_out_by_those_that_are_used_once() -> 
     assert packed_count(keyspace) > 900
 
 
+@pytest.mark.slow
 def test_collections_in_use_are_packed_beyond_their_bound() -> None:
     keyspace = KeySpace()
     keyspace.live_bytes_max = 64 << 10
@@ -297,6 +302,7 @@ def test_frozen_keys_do_not_see_what_is_changed_after_it_was_unpacked() -> None:
     assert seen.get(b"f") == b"0"
 
 
+@pytest.mark.slow
 def test_freezing_and_clearing_allocate_no_object_per_bucket() -> None:
     keyspace, parts = filled(5000), list[Sized]()
     for number in range(5000):
@@ -346,6 +352,7 @@ def test_a_tiny_collection_is_unpacked_by_many_reads_but_not_by_one() -> None:
     assert packed_count(keyspace) == 0
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.tuples(NAMES, NAMES | st.just(bytes(90))), min_size=1), max_size=6))
 def test_hset_changes_a_packed_hash_like_an_unpacked_one(
     commands: list[list[tuple[bytes, bytes]]],
@@ -359,6 +366,7 @@ def test_hset_changes_a_packed_hash_like_an_unpacked_one(
         assert collection_digest(stored, 0) == collection_digest(expected, 0)
 
 
+@pytest.mark.slow
 def test_scattered_reads_leave_medium_collections_packed() -> None:
     keyspace = KeySpace()
     for number in range(200):

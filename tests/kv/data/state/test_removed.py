@@ -55,6 +55,7 @@ class Machine:
         return list(freeing(self.parts))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [b"RENAME k other", b"MOVE k 1"])
 def test_a_value_that_moves_is_not_walked_to_be_freed(command: bytes) -> None:
     state = Machine(*FILLING["list"])
@@ -113,6 +114,7 @@ def _assert_freed_gradually(blocks: list[int]) -> None:
     assert max(freed) < 8 * STEPS_PER_SLICE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "removal", ["XGROUP|DESTROY DESTROY k g", "XGROUP|DELCONSUMER DELCONSUMER k g c"]
 )
@@ -180,6 +182,7 @@ def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes)
     assert max(steps) <= STEPS_MAX
 
 
+@pytest.mark.slow
 def test_a_value_in_use_is_not_freed() -> None:
     state = Machine(*FILLING["set"])
     [reply] = state.machine.lookup(([[b"SMEMBERS", b"k"]], 1))
@@ -191,6 +194,7 @@ def test_a_value_in_use_is_not_freed() -> None:
     assert state.parts == []
 
 
+@pytest.mark.slow
 def test_an_image_holds_what_is_removed_meanwhile_and_then_knows_it() -> None:
     state = Machine(*FILLING["set"])
     prepared = state.machine.prepare_snapshot()

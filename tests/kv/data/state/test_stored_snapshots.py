@@ -9,6 +9,7 @@ from rafter_core.features import RELEASED_LEVEL
 from rafter_kv.data.machine.machine import KeyValueMachine
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", range(2, RELEASED_LEVEL + 1))
 def test_a_stored_snapshot_loads_whole(level: int) -> None:
     machine, path = KeyValueMachine(), Path(__file__).with_name(f"snapshot-level-{level}.xz")

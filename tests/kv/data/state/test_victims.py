@@ -12,6 +12,7 @@ def chosen(cache: Cache, wanted_bytes: int, locked: bytes = b"") -> Victims:
     return victims
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "kinds"),
     [

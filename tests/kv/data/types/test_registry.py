@@ -276,6 +276,7 @@ def test_compiled_code_accepts_the_plain_class_of_every_type() -> None:
     assert {each.plain for each in TYPES.values()} == {*get_args(Value)}
 
 
+@pytest.mark.slow
 def test_a_value_survives_a_restart_whether_it_is_idle_or_in_use(sample: Sample) -> None:
     group = sample.fill()
     for machine in (group.machine, group.follower):
@@ -286,6 +287,7 @@ def test_a_value_survives_a_restart_whether_it_is_idle_or_in_use(sample: Sample)
             assert (restarted.hash(), digest(restarted)) == (machine.hash(), digest(group.machine))
 
 
+@pytest.mark.slow
 def test_a_write_changes_no_open_snapshot(sample: Sample) -> None:
     group, restarted = sample.fill(), KeyValueMachine()
     before, prepared = digest(group.machine), group.machine.prepare_snapshot()
@@ -304,6 +306,7 @@ def test_a_write_in_an_overlay_leaves_the_value_below_alone(sample: Sample) -> N
     assert sample.content_in(below) == content != sample.content_in(above)
 
 
+@pytest.mark.slow
 def test_a_value_migrates_with_the_writes_that_it_gets_meanwhile(sample: Sample) -> None:
     move = Move()
     move.source.trailer = move.target.trailer = NEWEST
@@ -334,6 +337,7 @@ def test_a_backup_is_counted_checked_and_restored(sample: Sample) -> None:
     )
 
 
+@pytest.mark.slow
 def test_an_exported_file_is_imported(sample: Sample) -> None:
     group, file = sample.fill(), io.BytesIO()
     writer = RdbWriter(file.write)
@@ -355,6 +359,7 @@ def test_restore_reverses_dump_within_the_memory_that_the_leader_expects(sample:
     assert restored.machine.used_bytes <= glance_at(payload).memory_bytes_max
 
 
+@pytest.mark.slow
 def test_the_digest_covers_each_write(small: Sample) -> None:
     group = small.fill()
     for write in small.writes(SMALL):
@@ -374,6 +379,7 @@ def test_feeds_record_the_writes(small: Sample) -> None:
         assert {*events} <= {*small.type.events.split()}
 
 
+@pytest.mark.slow
 def test_generic_commands_know_the_type(small: Sample) -> None:
     group, name = small.fill(), small.type.name
     group.run("COPY k copy", "RENAME copy k")

@@ -13,6 +13,7 @@ def drawn(random: Random) -> bytes:
     return bytes(random.choices(b"\0a\xff", k=random.choice([0, 1, 2, 3, 64, 65, 255, 256])))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("short_bytes_max", [64, 255])
 def test_strings_follow_a_list_through_changes_and_copies(short_bytes_max: int) -> None:
     random, model = Random(1), list[bytes]()

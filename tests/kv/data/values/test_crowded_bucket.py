@@ -35,6 +35,7 @@ def scanned(table: Table) -> list[list[bytes]]:
     return pages
 
 
+@pytest.mark.slow
 def test_a_bucket_with_all_members_keeps_their_order_through_changes_and_snapshots() -> None:
     members = in_first_bucket(6000)
     original = SetValue(members)
@@ -57,6 +58,7 @@ def test_a_bucket_with_all_members_keeps_their_order_through_changes_and_snapsho
     assert value.memory_bytes < 3000
 
 
+@pytest.mark.slow
 def test_members_with_equal_tags_are_not_compared_one_by_one() -> None:
     names = (b"%d" % number for number in count())
     alike = [*islice((name for name in names if xxh3_64_digest(name)[:2] < b"\0\2"), 16)]
@@ -80,6 +82,7 @@ def test_a_scan_returns_pages_in_the_order_of_the_reversed_hashes(length: int) -
         value.add(b"new:%d" % number)
 
 
+@pytest.mark.slow
 def test_colliding_members_are_gathered_into_their_bucket_and_found_by_a_lookup() -> None:
     members, table = in_first_bucket(5000), Table()
     table.gather(len(members))

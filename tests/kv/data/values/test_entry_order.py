@@ -61,6 +61,7 @@ def test_entries_that_are_not_there_have_positions_too() -> None:
     assert order.position((1.0, b"")) == sum(score < 1 for score, _ in entries(3000))
 
 
+@pytest.mark.slow
 def test_positions_stay_right_and_chunks_are_merged_while_an_order_thins_out() -> None:
     model, order = sorted(entries(30_000)), EntryOrder()
     for begin in range(0, len(model), 10):

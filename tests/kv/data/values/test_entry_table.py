@@ -39,6 +39,7 @@ def check(table: EntryTable, model: dict[int, list[bytes]], random: Random) -> N
             assert replies == [entry_reply(at, model[at]) for at in order[:count]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ms_bits", "sequence_bits"), [(0, 2), (2, 0), (9, 9), (30, 3), (20, 28), (52, 0), (50, 63)]
 )
@@ -67,6 +68,7 @@ def test_a_stream_holds_what_a_dict_would(ms_bits: int, sequence_bits: int) -> N
     assert stream.entries.memory_bytes == stream.entries.size_bytes == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.integers(0, 450), st.integers(1, 450), st.booleans())
 def test_trimming_leaves_the_highest_ids(keep: int, below: int, by_count: bool) -> None:
@@ -123,6 +125,7 @@ def _numbers(random: Random) -> list[bytes]:
     return [text for n in range(10) for text in (b"sensor-%d" % n, b"%d" % random.randrange(100))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "count", "valkey_bytes"),
     [(_page_view, 4, 4300), (_page_view, 99, 4300), (_page_view, 600, 22_000),

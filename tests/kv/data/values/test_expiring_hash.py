@@ -29,6 +29,7 @@ def test_a_hash_expires_with_the_last_of_its_fields() -> None:
     assert (fields.is_expired(8), fields.is_expired(9)) == (False, True)
 
 
+@pytest.mark.slow
 def test_a_fork_and_its_source_do_not_see_the_changes_of_each_other() -> None:
     fields = filled(5000)
     image, fork = [*fields.image_parts()], fields.fork()
@@ -38,6 +39,7 @@ def test_a_fork_and_its_source_do_not_see_the_changes_of_each_other() -> None:
     assert [*fork.image_parts()] == image
 
 
+@pytest.mark.slow
 def test_an_image_keeps_deadlines_order_and_size() -> None:
     fields, read = filled(3000), ExpiringHash()
     for part in fields.image_parts():
@@ -62,6 +64,7 @@ def observed(fields: ExpiringHash, field: bytes, now_ms: int) -> tuple[object, .
     )  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_draft_behaves_like_a_fork_and_leaves_its_source_alone() -> None:
     fields, random = filled(2200), Random(1)
     fields.remove_expired(5, 5)

@@ -115,6 +115,7 @@ def test_a_collection_that_rests_between_commands_behaves_like_one_in_use(
         assert not is_forked or [*original.image_parts()] == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scores", [SCORES, (0.0,)], ids=["mixed", "equal"])
 @pytest.mark.parametrize("size", [3, 20, 128])
 def test_a_packed_sorted_set_reads_and_removes_the_range_between_two_searches(
@@ -198,6 +199,7 @@ def test_a_dense_array_keeps_each_string_as_it_was_written(kind: Any) -> None:
     assert again.data == plain.data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("start", "stop"), [(1, 2599), (300, 1200), (0, 2000), (2300, 2600)])
 def test_removing_a_long_range_leaves_the_table_that_single_removals_leave(
     start: int, stop: int

@@ -51,6 +51,7 @@ def test_a_table_holds_what_a_dict_would(
         assert (each.first_id, each.last_id) == (min(expected or [0]), max(expected or [0]))
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.integers(0, 450), st.integers(0, 450), st.integers(0, 250), st.integers(0, 30))
 def test_ranges_are_found(first: int, last: int, count: int, removed: int) -> None:

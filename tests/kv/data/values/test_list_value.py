@@ -113,6 +113,7 @@ def test_it_holds_what_a_python_list_would_and_a_fork_leaves_the_original_alone(
         assert content(original) == kept
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(COUNT, VALUE, st.booleans(), COUNT, st.floats(0, 1), st.floats(0, 1))
 def test_ranges_and_positions_are_those_of_a_python_list(
@@ -163,6 +164,7 @@ def long_list() -> ListValue:
     return filled(200_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "use",
     [
@@ -227,6 +229,7 @@ def test_a_removal_at_the_end_of_a_fork_does_not_pack_that_end() -> None:
     assert removed.memory_bytes == popped.memory_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at_left", [False, True])
 @pytest.mark.parametrize("size_bytes", [1, 8, 200])
 def test_the_drafts_of_a_queue_copy_few_elements_and_its_chunks_stay_long(
@@ -247,6 +250,7 @@ def test_the_drafts_of_a_queue_copy_few_elements_and_its_chunks_stay_long(
     assert content(elements) == before
 
 
+@pytest.mark.slow
 def test_a_list_and_its_drafts_hold_what_a_python_list_would() -> None:
     elements, random = filled(2500), Random(1)
     model = content(elements)

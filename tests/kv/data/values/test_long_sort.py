@@ -18,6 +18,7 @@ COUNT = 40_000
 Item = tuple[float, bytes] | tuple[bytes, int] | int
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "item",
     [

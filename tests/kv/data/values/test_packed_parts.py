@@ -83,6 +83,7 @@ def test_a_collection_matches_its_model_while_it_grows_and_shrinks(kind: Any, se
         check(value, model)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "bytes_max"), [*zip(KINDS, (50, 30, 75, 25, 30), strict=True)])
 def test_a_large_collection_is_compact_and_knows_its_size(kind: Any, bytes_max: int) -> None:
     value, count = kind(), 20_000

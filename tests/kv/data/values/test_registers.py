@@ -29,6 +29,7 @@ def dense_of(registers: bytes | bytearray) -> bytes:
     return b"HYLL" + bytes(11) + b"\x80" + int(digits, 8).to_bytes(REGISTERS * 6 // 8, "little")
 
 
+@pytest.mark.slow
 @given(PLACES, PLACES)
 def test_registers_are_the_same_in_both_encodings(
     first: list[tuple[int, int]], second: list[tuple[int, int]]
@@ -47,6 +48,7 @@ def test_registers_are_the_same_in_both_encodings(
     assert raised(dense, first) is dense
 
 
+@pytest.mark.slow
 @given(PLACES, PLACES)
 def test_the_larger_of_two_registers_counts(
     first: list[tuple[int, int]], second: list[tuple[int, int]]
@@ -59,6 +61,7 @@ def test_the_larger_of_two_registers_counts(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("largest", [0, 1, 12, 31, 32, 38, 39, 51, 63])
 def test_words_of_registers_behave_like_single_ones(largest: int) -> None:
     draw = Random(largest)
@@ -85,6 +88,7 @@ def test_an_estimate_is_off_by_a_few_percent_at_most() -> None:
     assert Registers().estimate() == 0
 
 
+@pytest.mark.slow
 def test_the_estimate_doubles_with_each_step_of_all_registers() -> None:
     for count in range(10, 45):
         low, high = (count_of(dense_of(bytes([each]) * REGISTERS)) for each in (count, count + 1))

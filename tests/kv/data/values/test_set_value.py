@@ -8,6 +8,7 @@ def filled(count: int, size_bytes: int = 0) -> SetValue:
     return SetValue(b"m%d" % number + b"." * size_bytes for number in range(count))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 0), (60_000, 0), (20, 100_000)])
 def test_a_set_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     members = filled(count, size_bytes)

@@ -27,6 +27,7 @@ def restored(members: SortedSet) -> SortedSet:
     return copy
 
 
+@pytest.mark.slow
 @settings(max_examples=80, deadline=None)
 @given(
     st.lists(
@@ -62,6 +63,7 @@ def test_the_order_is_that_of_the_scores_whatever_has_happened(
     assert members.size_bytes == restored(members).size_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, UNSORTED_MAX, 5000])
 def test_two_clones_continue_from_the_same_members(count: int) -> None:
     members = filled(count)
@@ -103,6 +105,7 @@ def test_an_invalid_sorted_set_part_is_refused(part: list[object]) -> None:
         SortedSet().take_part(part)
 
 
+@pytest.mark.slow
 def test_a_change_of_a_clone_of_a_large_set_copies_only_a_few_short_chunks() -> None:
     members = filled(20_000)
     members.readers = 1
@@ -113,6 +116,7 @@ def test_a_change_of_a_clone_of_a_large_set_copies_only_a_few_short_chunks() -> 
     assert sum(map(len, clone.allocations())) == 2 * len(clone)
 
 
+@pytest.mark.slow
 def test_an_image_made_while_the_set_changes_holds_what_was_there() -> None:
     machine, index = KeyValueMachine(), 0
 

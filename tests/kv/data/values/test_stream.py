@@ -47,6 +47,7 @@ def copied(stream: Stream) -> Stream:
     return copy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes"), [(0, 0), (1, 1), (20_000, 10), (20, 100_000)])
 def test_a_stream_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     stream = filled(count, size_bytes)
@@ -175,6 +176,7 @@ def test_a_replica_restored_from_a_snapshot_behaves_like_the_others(
     assert other.hash() == machine.hash()
 
 
+@pytest.mark.slow
 def test_many_pending_entries_with_gaps_have_the_same_hash_after_a_start_from_an_image() -> None:
     machine, other = KeyValueMachine(), KeyValueMachine()
     lines = [b"XGROUP|CREATE s g 0 MKSTREAM", *[b"XADD s * f v"] * 3000]

@@ -25,6 +25,7 @@ def copied(table: Table) -> Table:
     return copy
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 6 * BUCKET_MEMBERS_MAX)), max_size=30))
 def test_a_table_holds_what_a_dict_would(steps: list[tuple[bool, int]]) -> None:
@@ -42,6 +43,7 @@ def test_a_table_holds_what_a_dict_would(steps: list[tuple[bool, int]]) -> None:
     assert all(table.get(member) == value for member, value in model.items())
 
 
+@pytest.mark.slow
 def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     table = filled(50 * BUCKET_MEMBERS_MAX)
     sizes = [len(bucket) for bucket in table.allocations()]
@@ -52,6 +54,7 @@ def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     assert table.bucket_count == 1
 
 
+@pytest.mark.slow
 def test_a_table_restored_from_a_snapshot_keeps_its_order() -> None:
     table = filled(5000)
     for number in range(0, 5000, 3):
@@ -79,6 +82,7 @@ def test_a_fork_and_its_original_do_not_see_each_other(count: int) -> None:
     assert len(fork) == count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 100, 5000])
 def test_a_scan_finds_each_member_that_stays_once_while_others_come_and_go(count: int) -> None:
     table = filled(count)
@@ -102,6 +106,7 @@ def test_a_scan_position_out_of_range_is_refused() -> None:
         filled(3).scan(1 << 32, 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 20, 3000])
 def test_each_member_is_picked_as_often_as_others(count: int) -> None:
     table, chance = filled(count), SeededRandom(5)

@@ -68,6 +68,7 @@ CONVERSATIONS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", CONVERSATIONS, ids=" ".join)
 def test_answers_are_those_of_redis(lines: tuple[str, ...], oracle: int) -> None:
     def converse(port: int) -> list[bytes]:

@@ -46,6 +46,7 @@ def run(client: RawClient, lines: bytes) -> bytes:
     return [client.command(*line.split()) for line in lines.split(b";")][-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("queued", "rules", "reason"),
     [
@@ -78,6 +79,7 @@ def test_a_forbidden_exec_discards_the_transaction(scene: Scene) -> None:
     assert run(scene.bob, b"EXISTS a") == b":0\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("blocking", "waking"),
     [
@@ -115,6 +117,7 @@ def test_a_blocked_command_survives_a_temporary_revocation(scene: Scene) -> None
     assert b"value" in scene.bob.reply()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listening", "revoking"),
     [

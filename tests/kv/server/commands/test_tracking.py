@@ -59,6 +59,7 @@ def test_a_client_that_leaves_tracks_nothing(server: FakeServer) -> None:
     wait_for(lambda: server.front_end.tracking_clients == 0)
 
 
+@pytest.mark.slow
 def test_any_number_of_prefixes_works_and_is_checked_incrementally(server):
     words = [word for number in range(40_000) for word in (b"PREFIX", b"%d:" % number)]
     start = b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"a"

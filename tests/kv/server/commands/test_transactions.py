@@ -77,6 +77,7 @@ def test_an_unfinished_transaction_affects_only_its_connection(server: FakeServe
         assert one.command(b"GET", b"a") == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_a_flood_of_multi_takes_no_longer_than_other_commands(server: FakeServer) -> None:
     """Each looks for the end of its transaction; together they must not look at everything."""
     count = 60_000

@@ -19,6 +19,7 @@ LINES = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusals", [0, 1])
 def test_random_pipelines_reply_as_on_one_group_even_if_commits_are_refused(refusals: int) -> None:
     lines = random.Random(refusals).choices(LINES, k=1500)
@@ -30,6 +31,7 @@ def test_random_pipelines_reply_as_on_one_group_even_if_commits_are_refused(refu
             )
 
 
+@pytest.mark.slow
 def test_random_pipelines_of_consumers_reply_as_on_one_group() -> None:
     templates = (
         "XADD # 1-* f v", "xgroup create # g 0 MKSTREAM", "XGROUP DELCONSUMER # g c", "DEL #",

@@ -141,6 +141,7 @@ def test_quit_is_answered_after_earlier_replies_and_ends_the_connection(
     wait_for(lambda: client_count(server) == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "text"),
     [
@@ -247,6 +248,7 @@ def test_a_flood_of_commands_stops_being_read_until_half_is_answered() -> None:
         assert answered.endswith(b":%d\r\n" % count)
 
 
+@pytest.mark.slow
 def test_a_client_that_does_not_read_stops_being_served() -> None:
     limits = ClientLimits(write_buffer_bytes_max=256 * 1024)
     front_end = FakeFrontEnd(limits=limits)
@@ -310,6 +312,7 @@ HTTP_LINES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", HTTP_LINES)
 @pytest.mark.parametrize("is_split", [False, True])
 def test_nothing_after_a_line_of_http_is_executed(
@@ -445,6 +448,7 @@ def tls_server(request: pytest.FixtureRequest, authority: Authority) -> Iterator
         yield running
 
 
+@pytest.mark.slow
 def test_pipelines_and_large_values_pass_through_tls(
     tls_server: FakeServer, authority: Authority
 ) -> None:
@@ -478,6 +482,7 @@ def test_clients_in_the_middle_of_their_tls_handshake_count_towards_the_limit(
         wait_for(lambda: client_count(server) == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_announced", [True, False])
 @pytest.mark.parametrize("count", [3, 3000])
 def test_a_half_closed_tls_client_still_gets_its_replies(
@@ -518,6 +523,7 @@ def test_commands_queued_after_a_large_one_precede_later_input() -> None:
         assert [client.reply() for _ in counts] == [b":%d\r\n" % at for at in range(1, 401)]
 
 
+@pytest.mark.slow
 def test_input_that_arrives_while_a_long_read_is_processed_stays_in_order(
     server: FakeServer,
 ) -> None:

@@ -33,6 +33,7 @@ def test_the_commands_of_one_group_are_one_unit(server: FakeServer) -> None:
     assert [is_write for _, _, is_write in front_end.submitted] == [True] * 4 + [False] * 3
 
 
+@pytest.mark.slow
 def test_large_commands_are_divided_and_executed_with_the_others(server: FakeServer) -> None:
     count = 2 * LONG_PART_ARGUMENTS_MAX
     large = pack_command([b"SADD", b"a", *(b"%d" % number for number in range(count))]).rstrip()

@@ -70,6 +70,7 @@ def test_large_requests_behind_large_replies_do_not_wait_for_the_client_to_read(
         exchange_everything(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_begun", [True, False])
 def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
     server: FakeServer, is_begun: bool, monkeypatch: pytest.MonkeyPatch
@@ -102,6 +103,7 @@ def test_flow_control_also_works_with_tls(tmp_path: Path) -> None:
         exchange_everything(client)
 
 
+@pytest.mark.slow
 def test_beyond_the_buffer_limits_requests_wait_until_the_client_reads(server: FakeServer) -> None:
     with connected(server) as client:
         client.send(GET * 80 + SET * 40)
@@ -156,6 +158,7 @@ def test_a_draining_server_lets_a_client_finish_sending(server: FakeServer) -> N
         assert client.rest() == b"+OK\r\n" * taken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make_loop", [uvloop.new_event_loop, asyncio.new_event_loop])
 @pytest.mark.parametrize("end", ["QUIT", "QUIT with TLS", "shutdown"])
 @pytest.mark.parametrize("count", [24, 64])

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from rafter_kv.data.machine.steps import DECIDE
 from rafter_kv.results import OK
 from tests.kv.server.transactions.kit import Line, connected, script
@@ -10,6 +12,7 @@ SOURCE = "return redis.call('incr', ARGV[1]) .. redis.call('incr', ARGV[2])"
 BOTH = script(SOURCE, "a b", b"a", b"b")
 
 
+@pytest.mark.slow
 def test_random_pipelines_have_the_same_replies_on_one_group_and_on_four() -> None:
     lines: list[Line] = [
         *(script(SOURCE, keys, b"a", key) for keys in ("", "a", "b c") for key in (b"a", b"b")),

@@ -72,6 +72,7 @@ def test_a_search_that_is_always_forgotten_gives_up(served, monkeypatch, locks: 
     assert "TRYAGAIN" in str(client.pipeline(SEARCH))
 
 
+@pytest.mark.slow
 def test_a_search_that_locks_may_gather_many_pages(served, monkeypatch) -> None:
     _, client = served
     monkeypatch.setattr(Follower, "redeem", lambda *_: None)

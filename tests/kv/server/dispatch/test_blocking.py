@@ -278,6 +278,7 @@ def test_an_error_of_one_group_loses_no_entry_of_another(server: FakeServer) -> 
         assert client.xpending("a", "g")["pending"] == 0
 
 
+@pytest.mark.slow
 def test_a_reader_waits_for_thousands_of_streams(server: FakeServer) -> None:
     keys = [b"s%d" % number for number in range(8200)]
     with RawClient(server.port) as client:
@@ -286,6 +287,7 @@ def test_a_reader_waits_for_thousands_of_streams(server: FakeServer) -> None:
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, 2], ids=["split", "merge"])
 @pytest.mark.parametrize(
     ("waiting", "feeding"),

@@ -20,6 +20,7 @@ KEYS = [b"key:%d" % number for number in range(COUNT)]
 _table = group_by_slot(GROUPS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_commands_of_thousands_of_keys_answer_what_small_ones_do(protocol: int) -> None:
     front_end = FakeFrontEnd(GROUPS)
@@ -117,6 +118,7 @@ def test_a_protocol_error_is_answered_after_a_large_command() -> None:
         assert client.rest().startswith(b"*0\r\n+PONG\r\n-ERR Protocol error: ")
 
 
+@pytest.mark.slow
 def test_keys_lists_every_key_of_every_group_once() -> None:
     front_end = FakeFrontEnd(GROUPS)
     with serving(front_end) as server, redis.Redis(port=server.port) as client:
@@ -147,6 +149,7 @@ def test_a_long_pipeline_yields_to_the_event_loop() -> None:
         assert front_end.slice_turns >= 10_000 // STEPS_PER_TURN
 
 
+@pytest.mark.slow
 def test_a_command_is_divided_again_if_slots_move_meanwhile() -> None:
     class Restless(FakeFrontEnd):
         def _call_soon(self, callback: Callable[[], None]) -> None:

@@ -170,6 +170,7 @@ def test_the_parts_are_executed_together_and_in_turns_of_the_loop() -> None:
         assert [member for command in commands[1:-1] for member in command[3:]] == MEMBERS
 
 
+@pytest.mark.slow
 def test_a_command_that_yields_by_itself_has_long_parts() -> None:
     front_end = FakeFrontEnd()
     members = [b"%d" % number for number in range(LONG_PART_ARGUMENTS_MAX)]

@@ -59,6 +59,7 @@ def test_one_call_goes_from_group_to_group_until_it_has_count_keys(
         assert client.scan(match="none", count=1000) == (0, [])
 
 
+@pytest.mark.slow
 def test_one_call_finds_no_more_than_a_group_may_look_at() -> None:
     front_end = FakeFrontEnd(2)
     for group, keyspace in front_end.keyspaces.items():

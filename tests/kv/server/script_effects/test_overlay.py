@@ -76,6 +76,7 @@ def test_clones_of_large_values_share_no_change_with_the_base(kind: str) -> None
     compare(applied + short[1:2], short, long, short + long)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", [b"", b"m"])
 @pytest.mark.parametrize(("size", "count"), [(20, 3), (600, 5), (6000, 4500)])
 def test_a_replica_pops_the_members_that_the_overlay_chose(
@@ -125,6 +126,7 @@ def test_a_key_that_has_expired_in_the_base_is_absent_and_can_be_made_again() ->
     assert base.digests() == State(b"SET a 1").digests()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps_left", range(0, 200, 10))
 def test_dbsize_is_exact_when_expired_keys_are_removed_during_a_pause(steps_left: int) -> None:
     keys = [b"%d" % number for number in range(20)]
@@ -228,6 +230,7 @@ def test_deadlines_of_an_idle_hash_change_only_in_the_overlay() -> None:
     compare(steps[:1], steps[1:4], steps[4:], steps[2:])
 
 
+@pytest.mark.slow
 def test_an_overlay_packs_numbers_in_binary_as_its_base_does() -> None:
     state, keys = State(), [b"%d" % number for number in range(200)]
     keyspace = state.machine.databases.first

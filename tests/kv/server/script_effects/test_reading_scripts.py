@@ -69,6 +69,7 @@ def test_evalsha_of_such_a_script_is_not_logged_unless_a_command_follows() -> No
         assert client.pipeline("SCRIPT FLUSH", read)[1].startswith("-NOSCRIPT")
 
 
+@pytest.mark.slow
 def test_its_use_keeps_it_in_a_cache_that_is_full() -> None:
     with connected(1) as client:
         read = _loaded(client, GET)

@@ -91,6 +91,7 @@ def test_random_entries_leave_leader_follower_and_a_mirror_equal() -> None:
                 replicas.leader.machine.rest(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", CHANGES)
 def test_a_clone_shares_no_change_with_a_snapshot(kind: str) -> None:
     filling = [*large.FILLING, *large.STREAM, (b"SETRANGE", b"text", b"3000000", b"x")]

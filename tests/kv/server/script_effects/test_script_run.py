@@ -25,6 +25,7 @@ def call(line: str) -> list[bytes]:
     return script("return redis.pcall(unpack(ARGV))", "a b", *line.encode().split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("loop", "cpu_seconds", "reason"),
     [
@@ -48,12 +49,14 @@ def test_a_script_at_a_limit_changes_nothing_and_its_neighbours_run_once(
         assert listener.reply().endswith(b"kept\r\n")
 
 
+@pytest.mark.slow
 def test_a_script_that_runs_out_of_lua_memory_changes_nothing(client: Client) -> None:
     error = client.run(script(WRITES + "local s = ('x'):rep(1e6) while true do s = s .. s end"))
     assert "memory" in error
     assert client.run("DBSIZE") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "reason"),
     [
@@ -129,6 +132,7 @@ def test_select_lasts_until_the_script_ends(client: Client) -> None:
     assert replies == [None, 0, OK, 1000]
 
 
+@pytest.mark.slow
 def test_a_call_may_have_thousands_of_arguments(client: Client) -> None:
     words = " ".join(map(str, range(6000)))
     lines = f"RPUSH a {words}", f"ZADD b {words}", f"MSETNX {words}", f"DEL {words}"

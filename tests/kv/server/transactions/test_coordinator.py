@@ -58,6 +58,7 @@ def test_a_transaction_at_a_limit_does_not_fail_those_that_commit_with_it() -> N
         assert (first, error, last) == (1, TOO_LARGE, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, 4])
 def test_a_transaction_that_is_planned_in_slices_keeps_its_place(groups: int) -> None:
     deletions = [f"DEL k{number}" for number in range(STEPS_AT_ONCE_MAX)]

@@ -98,6 +98,7 @@ def test_the_empty_pattern_is_that_of_the_empty_name(client: Any) -> None:
     assert client.eval(source, 0) == [13, [b""]]
 
 
+@pytest.mark.slow
 def test_a_random_key_is_any_key(client: Any) -> None:
     source = "return redis.call('randomkey')"
     found = {client.eval(source, 0) for _ in range(40)}

@@ -26,6 +26,7 @@ def run(keyspace: KeySpace, command: list[bytes]) -> Result:
         return error.line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", MOVES)
 def test_a_move_has_the_result_and_the_effect_of_its_command(line: str) -> None:
     command = line.encode().split()

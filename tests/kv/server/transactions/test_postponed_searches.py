@@ -59,6 +59,7 @@ def waiting(front: FakeFrontEnd, monkeypatch):
     return begin
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait_ms", [0, BRIEF_MS])
 def test_each_search_sees_the_state_at_its_place(front, client, waiting, wait_ms: int) -> None:
     waiting(wait_ms)
@@ -70,6 +71,7 @@ def test_each_search_sees_the_state_at_its_place(front, client, waiting, wait_ms
     assert any(b"RELEASE" in each for each in locked) == (not wait_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ["FLUSHALL", "SWAPDB 2 3", "FT.DROPINDEX i DD"])
 def test_all_is_answered_while_nobody_waits(client: Client, last: str) -> None:
     assert client.pipeline("MULTI", SUM, SCRIPT, last, "EXEC")[-1][:2] == [total(3)] * 2
@@ -115,6 +117,7 @@ def test_a_stopped_script_is_not_run_again_by_another_shard(client, waiting, mon
     assert not client.requests(EXECUTE)
 
 
+@pytest.mark.slow
 def test_short_scripts_of_one_transaction_give_way_together(client, waiting, monkeypatch) -> None:
     monkeypatch.setattr(searches, "PORTION_SECONDS", 1e-9)  # so the budget counts steps
     monkeypatch.setattr(searches, "ASSURED_SECONDS", 150e-9)

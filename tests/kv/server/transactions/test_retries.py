@@ -32,6 +32,7 @@ def test_endless_conflicts_end_with_an_error(line: Line) -> None:
         assert len(client.requests(DECIDE)) == CONFLICTS_MAX
 
 
+@pytest.mark.slow
 @WRITES
 def test_waiting_for_others_is_no_conflict(line: Line) -> None:
     with connected() as client:

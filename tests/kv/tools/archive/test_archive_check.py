@@ -49,6 +49,7 @@ def test_a_valid_archive_is_one_continuous_range(directory: Path) -> None:
     assert check.damages == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_missing", [False, True])
 def test_a_lost_chunk_loses_the_restore_points_up_to_the_next_copies(
     directory: Path, is_missing: bool

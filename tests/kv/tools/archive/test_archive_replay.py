@@ -41,6 +41,7 @@ def rewrite(path: Path, **changes: object) -> None:
         writer.finish(reader.ends)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [

@@ -43,6 +43,7 @@ def test_one_archiver_writes_until_its_lease_expires_and_the_other_continues(ben
     assert len(opened(bench.directory).copies) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", [".id", "-1.copy", "-2.copy", ".log"])
 def test_an_archiver_that_is_paused_after_its_last_check_cannot_write_after_its_successor(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, suffix: str
@@ -137,6 +138,7 @@ def test_old_files_are_pruned_although_the_step_fails(bench: Bench) -> None:
     assert len(bench.pruned) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", [b"-ERR unknown subcommand\r\n", b"-NOPERM no\r\n"])
 def test_without_leases_the_archiver_warns_and_works_until_there_are_some(
     bench: Bench, refusal: bytes
@@ -211,6 +213,7 @@ def test_a_successor_does_not_write_while_its_predecessor_could_complete_a_file(
     assert len(opened(bench.directory).chunks) == 1
 
 
+@pytest.mark.slow
 def test_pruning_takes_turns_with_archiving(bench: Bench) -> None:
     bench.prune = lambda folder, is_time_up: prune_archive(folder, 1, 0, is_time_up)
     archiver, old = bench.archiver(), []
@@ -318,6 +321,7 @@ def test_a_copy_in_cold_storage_is_replaced_and_blocks_neither_restore_nor_reten
         restored(bench.directory, first_ms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_the_copy_of_any_one_group_in_cold_storage_is_replaced(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, is_restarted: bool

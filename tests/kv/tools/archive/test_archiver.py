@@ -42,6 +42,7 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_source, "PATIENCE_SECONDS", 0.2)
 
 
+@pytest.mark.slow
 def test_each_restore_point_has_the_keys_of_its_time(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -103,6 +104,7 @@ def test_nothing_is_written_while_nothing_changes(cluster: LoggedCluster, tmp_pa
         assert archiver.step() is None
 
 
+@pytest.mark.slow
 def test_early_log_compaction_triggers_new_full_copies(tmp_path: Path) -> None:
     told: list[str] = []
     with LoggedCluster(groups=5) as cluster, archiving(cluster, tmp_path, told) as archiver:
@@ -175,6 +177,7 @@ def test_a_cluster_that_continued_from_an_older_log_is_detected(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 def test_interrupted_copies_are_resumed(
     cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -194,6 +197,7 @@ def test_interrupted_copies_are_resumed(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 def test_a_full_copy_is_restorable_although_the_log_is_compacted_during_its_download(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -232,6 +236,7 @@ def test_of_an_interrupted_copy_only_groups_without_their_log_are_copied_again(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_piece", [False, True])
 def test_damage_at_the_end_of_an_archive_triggers_new_full_copies(
     cluster: LoggedCluster, tmp_path: Path, is_piece: bool

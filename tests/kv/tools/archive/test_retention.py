@@ -96,6 +96,7 @@ def test_retries_after_trouble_with_one_old_backup_erase_no_history(
     assert sorted(os.listdir(tmp_path)) == [dated_name(day * DAY_MS) for day in range(8, 15)]
 
 
+@pytest.mark.slow
 def test_the_archive_of_a_lost_cluster_outlives_the_retention_of_its_successor(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -112,6 +113,7 @@ def test_the_archive_of_a_lost_cluster_outlives_the_retention_of_its_successor(
     assert restored(tmp_path, cluster.now_ms) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 def test_full_copies_forced_by_write_bursts_push_out_no_recent_restore_point(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -128,6 +130,7 @@ def test_full_copies_forced_by_write_bursts_push_out_no_recent_restore_point(
     assert not any(each.is_lost for each in ArchiveCheck(opened(tmp_path)).stretches())
 
 
+@pytest.mark.slow
 def test_copies_without_a_restore_point_do_not_count(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -139,6 +142,7 @@ def test_copies_without_a_restore_point_do_not_count(
     assert [*opened(tmp_path).copies] == [*folder.copies][1:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hours", [1, 24])
 def test_a_backup_that_cannot_be_removed_stops_neither_retention_nor_history(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hours: int

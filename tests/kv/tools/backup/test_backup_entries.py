@@ -44,6 +44,7 @@ def joined(parts: list[Value]) -> Value:
     return first
 
 
+@pytest.mark.slow
 def test_keys_have_chunked_values_and_wall_clock_deadlines() -> None:
     databases = filled()
     expected = {
@@ -64,11 +65,13 @@ def test_keys_have_chunked_values_and_wall_clock_deadlines() -> None:
     assert max(counts) > 1, "large ones have several parts"
 
 
+@pytest.mark.slow
 def test_unread_chunks_are_skipped() -> None:
     entries = [entry for entry in snapshot_content(image(filled()), 0) if isinstance(entry, Entry)]
     assert len(entries) == 12
 
 
+@pytest.mark.slow
 def test_scripts_and_functions_come_as_the_commands_that_load_them() -> None:
     commands = [each for each in snapshot_content(image(filled()), 0) if isinstance(each, list)]
     assert commands == [
@@ -77,6 +80,7 @@ def test_scripts_and_functions_come_as_the_commands_that_load_them() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_images_are_counted_by_database_and_type() -> None:
     counts = SnapshotCounts()
     counts.take(image(filled()))
@@ -96,6 +100,7 @@ def test_an_image_that_is_not_whole_is_refused() -> None:
         list(snapshot_content([chunks[:-1]], 0))
 
 
+@pytest.mark.slow
 def test_packed_data_yields_the_same_entries_and_counts() -> None:
     databases = filled()
     run(databases.first, b"HSET medium field " + LONG * 50)
@@ -130,6 +135,7 @@ def fingerprint(*groups: tuple[bytes, ...], at_ms: int = 0) -> Fingerprint:
     return Fingerprint().read(images, at_ms, {(0, b"skipped")})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

@@ -74,10 +74,12 @@ def test_files_are_listed_by_name_and_only_those_of_one_folder(store: FileStore)
     check_listing(store)
 
 
+@pytest.mark.slow
 def test_a_file_appears_when_it_is_complete(store: FileStore) -> None:
     check_completion(store)
 
 
+@pytest.mark.slow
 def test_a_large_upload_is_multipart_and_appears_when_complete(store: FileStore) -> None:
     data = os.urandom(2 * PART_BYTES + 12345)
     with store.write("log/large") as file:
@@ -91,6 +93,7 @@ def test_a_large_upload_is_multipart_and_appears_when_complete(store: FileStore)
         assert read.read() == data
 
 
+@pytest.mark.slow
 def test_a_folder_is_distinguished_from_a_file_of_the_same_name(
     store: FileStore, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -106,6 +109,7 @@ def test_a_folder_is_distinguished_from_a_file_of_the_same_name(
     assert not is_folder(f"s3://{BUCKET}/both")
 
 
+@pytest.mark.slow
 def test_nothing_is_left_of_an_upload_that_fails(store: FileStore) -> None:
     put(store, "large")
 
@@ -128,6 +132,7 @@ def test_a_successor_revokes_an_upload_without_permission_to_list_uploads(
     check_fencing(store)
 
 
+@pytest.mark.slow
 def test_archivers_take_turns_without_permission_to_list_uploads(
     store: FileStore, bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +145,7 @@ def test_archivers_take_turns_without_permission_to_list_uploads(
     assert [(each.moments, each.is_lost) for each in stretches] == [(2, False)]
 
 
+@pytest.mark.slow
 def test_an_archive_that_was_copied_from_a_directory_continues(
     store: FileStore, bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -155,6 +161,7 @@ def test_an_archive_that_was_copied_from_a_directory_continues(
     assert [(each.moments, each.is_lost) for each in stretches] == [(2, False)]
 
 
+@pytest.mark.slow
 def test_the_location_of_a_folder_includes_its_endpoint(
     monkeypatch: pytest.MonkeyPatch, port: int
 ) -> None:
@@ -163,6 +170,7 @@ def test_the_location_of_a_folder_includes_its_endpoint(
     assert locations == {f"{FOLDER} at {HOST}:{port}"}
 
 
+@pytest.mark.slow
 def test_the_upload_of_a_killed_process_can_be_removed(
     store: FileStore, request: pytest.FixtureRequest
 ) -> None:
@@ -177,6 +185,7 @@ def test_the_upload_of_a_killed_process_can_be_removed(
     assert store.names() == [("large", len("large"))]
 
 
+@pytest.mark.slow
 def test_a_download_resumes_after_a_broken_connection(
     store: FileStore, port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
@@ -191,6 +200,7 @@ def test_a_download_resumes_after_a_broken_connection(
         assert proxy.counts["connections"] >= 4
 
 
+@pytest.mark.slow
 def test_a_download_resumes_after_a_tls_error(
     store: FileStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -205,6 +215,7 @@ def test_a_download_resumes_after_a_tls_error(
         assert read.read() == b"file"
 
 
+@pytest.mark.slow
 def test_a_download_that_can_never_go_on_or_has_changed_ends_with_an_error(
     store: FileStore,
 ) -> None:
@@ -277,6 +288,7 @@ class _WithoutBuckets(BaseHTTPRequestHandler):
         self.wfile.write(b"<Error><Code>NoSuchBucket</Code></Error>")
 
 
+@pytest.mark.slow
 def test_a_missing_bucket_is_named(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     reason = "there is no bucket nowhere at {}:{}: create it first"
     settle(monkeypatch, port)
@@ -289,6 +301,7 @@ def test_a_missing_bucket_is_named(port: int, monkeypatch: pytest.MonkeyPatch) -
             put(file_store("s3://nowhere/folder"), "file")
 
 
+@pytest.mark.slow
 def test_a_backup_that_may_not_be_written_is_an_error_without_secrets(
     server: ClusterServer, port: int
 ) -> None:
@@ -311,6 +324,7 @@ def test_a_dump_of_redis_is_imported_from_the_storage(
     assert done.stdout.startswith(b"1 keys can be imported in "), done.stderr
 
 
+@pytest.mark.slow
 def test_an_unreachable_server_and_an_invalid_url_are_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -322,6 +336,7 @@ def test_an_unreachable_server_and_an_invalid_url_are_reported(
         file_store(FOLDER)
 
 
+@pytest.mark.slow
 def test_an_upload_that_breaks_off_is_an_error_and_leaves_no_half_object(
     store: FileStore, port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
@@ -355,6 +370,7 @@ def test_a_fenced_upload_never_replaces_the_file_of_a_successor(store: FileStore
         assert read.read() == b"file"
 
 
+@pytest.mark.slow
 def test_storage_without_conditional_writes_is_fenced_by_aborts_alone(
     store: FileStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

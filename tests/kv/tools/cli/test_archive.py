@@ -6,6 +6,8 @@ import json
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.kv.tools.archive.archives import names_of_marks, restored
 from tests.kv.tools.cli.kit import environment, run
 from tests.kv.tools.cli.logged_cluster import LoggedCluster, opened
@@ -13,6 +15,7 @@ from tests.support import warm
 from tests.support.waiting import wait_for
 
 
+@pytest.mark.slow
 def test_once_archives_the_changes_and_prints_the_restore_point(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -27,6 +30,7 @@ def test_once_archives_the_changes_and_prints_the_restore_point(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 def test_old_copies_and_their_chunks_are_removed(cluster: LoggedCluster, tmp_path: Path) -> None:
     for _ in range(4):
         cluster.write(1, b"RPUSH a 1")
@@ -40,6 +44,7 @@ def test_old_copies_and_their_chunks_are_removed(cluster: LoggedCluster, tmp_pat
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
+@pytest.mark.slow
 def test_recent_restore_points_stay_unless_keep_hours_says_otherwise(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -50,6 +55,7 @@ def test_recent_restore_points_stay_unless_keep_hours_says_otherwise(
         assert len(opened(tmp_path).copies) == expected
 
 
+@pytest.mark.slow
 def test_a_service_goes_on_after_faults_and_after_it_was_killed(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -97,6 +103,7 @@ def test_an_unusable_folder_is_reported(cluster: LoggedCluster, tmp_path: Path) 
     assert done.stderr.endswith(b"missing cannot be used: No such file or directory\n")
 
 
+@pytest.mark.slow
 def test_the_folder_of_another_cluster_is_refused_until_it_is_taken_over(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:

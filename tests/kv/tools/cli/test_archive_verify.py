@@ -27,6 +27,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
         yield tmp_path
 
 
+@pytest.mark.slow
 def test_the_restore_points_of_a_valid_archive_are_listed(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert (done.returncode, done.stderr) == (0, b"")
@@ -39,6 +40,7 @@ def test_the_restore_points_of_a_valid_archive_are_listed(directory: Path) -> No
     assert record["stretches"][0]["moments"] == 3
 
 
+@pytest.mark.slow
 def test_damage_is_reported_with_the_lost_restore_points(directory: Path) -> None:
     name = [*opened(directory).chunks.values()][1]
     damage(directory / name)
@@ -54,6 +56,7 @@ def test_damage_is_reported_with_the_lost_restore_points(directory: Path) -> Non
     assert b"does not match its checksum; see rafter-cli backup verify " in refused.stderr
 
 
+@pytest.mark.slow
 def test_a_folder_without_an_archive_and_a_file_with_a_time_are_refused(tmp_path: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(tmp_path))
     assert done.stderr.endswith(b"the archive is missing or its first copy is incomplete\n")
@@ -64,6 +67,7 @@ def test_a_folder_without_an_archive_and_a_file_with_a_time_are_refused(tmp_path
     assert b"--to requires an archive" in refused.stderr
 
 
+@pytest.mark.slow
 def test_a_flush_is_listed_once_with_the_time_that_undoes_it(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:

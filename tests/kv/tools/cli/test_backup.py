@@ -17,6 +17,7 @@ from tests.support import warm
 __all__ = ["images", "server"]
 
 
+@pytest.mark.slow
 def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"an older one")
@@ -54,6 +55,7 @@ def test_a_failed_backup_keeps_the_old_file(server: ClusterServer, tmp_path: Pat
     assert os.listdir(tmp_path) == ["backup"]
 
 
+@pytest.mark.slow
 def test_a_directory_keeps_the_newest_backups(server: ClusterServer, tmp_path: Path) -> None:
     for name in ("rafter-20200101T000000Z.backup", "rafter-20210101T000000Z.backup", "mine"):
         put_backup(file_store(str(tmp_path)), name, "aa")
@@ -67,6 +69,7 @@ def test_a_directory_keeps_the_newest_backups(server: ClusterServer, tmp_path: P
         assert run(server, "backup", *arguments).returncode == 2
 
 
+@pytest.mark.slow
 def test_list_lists_a_folder_and_does_not_become_a_file(
     server: ClusterServer, tmp_path: Path
 ) -> None:
@@ -81,6 +84,7 @@ def test_list_lists_a_folder_and_does_not_become_a_file(
     assert (run(server, "backup", "list").returncode, server.commands) == (2, [])
 
 
+@pytest.mark.slow
 def test_a_file_named_like_a_verb_is_still_written_with_a_warning(
     server: ClusterServer, tmp_path: Path
 ) -> None:
@@ -90,6 +94,7 @@ def test_a_file_named_like_a_verb_is_still_written_with_a_warning(
     assert b"'check' is not a command" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_device_or_a_pipe_keeps_its_name_and_a_link_too(
     server: ClusterServer, tmp_path: Path
 ) -> None:
@@ -102,6 +107,7 @@ def test_a_device_or_a_pipe_keeps_its_name_and_a_link_too(
     assert (tmp_path / "target").stat().st_size > 1000
 
 
+@pytest.mark.slow
 def test_an_unwritable_path_is_reported(server: ClusterServer, tmp_path: Path) -> None:
     done = run(server, "backup", str(tmp_path / "nowhere" / "backup"))
     assert done.returncode == 1
@@ -111,6 +117,7 @@ def test_an_unwritable_path_is_reported(server: ClusterServer, tmp_path: Path) -
     assert "cannot write a backup to a terminal" in output
 
 
+@pytest.mark.slow
 def test_damage_is_reported_with_its_offset(server: ClusterServer, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     assert run(server, "backup", str(path)).returncode == 0
@@ -128,6 +135,7 @@ def test_damage_is_reported_with_its_offset(server: ClusterServer, tmp_path: Pat
     assert b"not a rafter backup" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_missing_file_or_wrong_option_shows_the_usage(server: ClusterServer) -> None:
     for arguments in ((), ("--nope", "file"), ("a", "b")):
         done = run(server, "backup", *arguments)
@@ -135,6 +143,7 @@ def test_a_missing_file_or_wrong_option_shows_the_usage(server: ClusterServer) -
     assert b"Write a consistent backup" in run(server, "backup", "--help").stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("word", "is_typo"), [("verfy", True), ("verify.bak", False), ("daily", False)]
 )
@@ -146,6 +155,7 @@ def test_a_file_named_almost_like_a_subcommand_gets_a_hint(
     assert (done.returncode, b"did you mean" in done.stderr) == (0, is_typo)
 
 
+@pytest.mark.slow
 def test_a_backup_that_cannot_include_the_users_fails_unless_they_are_left_out(
     server: ClusterServer, tmp_path: Path
 ) -> None:

@@ -98,6 +98,7 @@ def test_among_several_clusters_the_operator_chooses(
     assert chosen_backup(str(tmp_path), 3999, purpose).name == choices[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backup_ms", [1000, 2_000_000_000_000], ids=["older", "newer"])
 def test_an_archive_and_a_backup_of_different_clusters_need_a_choice_and_are_both_verified(
     cluster: LoggedCluster, tmp_path: Path, backup_ms: int

@@ -22,6 +22,7 @@ BINARY = b"\x00\xff\r\n\x1b[31m" + bytes(range(256))
 # ---- get and put -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_value_passes_through_put_and_get_byte_for_byte(server: RespServer) -> None:
     for flags in (("-",), ("-x",), ("-x", "-")):
         put = run(server, "put", "k", *flags, stdin=BINARY)
@@ -32,6 +33,7 @@ def test_a_value_passes_through_put_and_get_byte_for_byte(server: RespServer) ->
     assert (got.returncode, got.stdout) == (0, BINARY)
 
 
+@pytest.mark.slow
 def test_keys_and_values_need_not_be_text(server: RespServer) -> None:
     assert run(server, "put", b"\xff\xfe", b"\x80").returncode == 0
     assert server.values == {b"\xff\xfe": b"\x80"}
@@ -39,12 +41,14 @@ def test_keys_and_values_need_not_be_text(server: RespServer) -> None:
     assert json.loads(got.stdout) == {"key": {"base64": "//4="}, "value": {"base64": "gA=="}}
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_a_newline_after_the_value_and_nothing_else(server: RespServer) -> None:
     server.values[b"k"] = b"v"
     assert run_on_terminal(server, "get", "k") == (0, "v\n")
     assert run(server, "get", "k").stdout == b"v"
 
 
+@pytest.mark.slow
 def test_get_of_an_absent_key_exits_3_in_every_format(server: RespServer) -> None:
     for form in ("plain", "table"):
         got = run(server, "get", "absent", "-o", form)
@@ -54,12 +58,14 @@ def test_get_of_an_absent_key_exits_3_in_every_format(server: RespServer) -> Non
     assert (got.returncode, json.loads(got.stdout)) == (3, {"key": "absent", "value": None})
 
 
+@pytest.mark.slow
 def test_an_empty_value_is_not_an_absent_one(server: RespServer) -> None:
     assert run(server, "put", "k", "").returncode == 0
     got = run(server, "get", "k")
     assert (got.returncode, got.stdout) == (0, b"")
 
 
+@pytest.mark.slow
 def test_put_whose_condition_does_not_hold_exits_4(server: RespServer) -> None:
     server.values[b"there"] = b"old"
     nx = run(server, "put", "there", "new", "--nx")
@@ -75,6 +81,7 @@ def test_put_passes_the_time_to_live_on_in_milliseconds(server: RespServer) -> N
     assert server.commands[-1] == [b"SET", b"k", b"v", b"PX", b"1500"]
 
 
+@pytest.mark.slow
 def test_values_that_begin_with_a_dash_are_stored(server: RespServer) -> None:
     for value in (b"-5", b"-1.5", b"- item", b"-----BEGIN KEY-----\n"):
         assert run(server, "put", "k", value, "--ttl", "5").returncode == 0
@@ -86,6 +93,7 @@ def test_values_that_begin_with_a_dash_are_stored(server: RespServer) -> None:
     assert server.values[b"k"] == b"--hello"
 
 
+@pytest.mark.slow
 def test_a_full_disk_under_the_output_gives_a_one_line_error(
     server: RespServer, tmp_path: Path
 ) -> None:
@@ -114,6 +122,7 @@ def test_a_misspelt_variable_is_named(server: RespServer) -> None:
 # ---- del, incr, scan -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_del_prints_how_many_keys_existed(server: RespServer) -> None:
     server.values = {b"a": b"", b"b": b""}
     assert run(server, "del", "a", "b", "c").stdout == b"2\n"
@@ -121,12 +130,14 @@ def test_del_prints_how_many_keys_existed(server: RespServer) -> None:
     assert (deleted.returncode, json.loads(deleted.stdout)) == (0, {"deleted": 0})
 
 
+@pytest.mark.slow
 def test_incr_accepts_negative_numbers(server: RespServer) -> None:
     assert run(server, "incr", "n").stdout == b"1\n"
     assert run(server, "incr", "n", "-5", "-o", "json").stdout == b'{"key": "n", "value": -4}\n'
     assert run(server, "incr", "n", "--", "-6").stdout == b"-10\n"
 
 
+@pytest.mark.slow
 def test_scan_lists_keys_over_several_pages_and_stops_at_the_limit(server: RespServer) -> None:
     server.values = {b"k%d" % number: b"v%d" % number for number in range(5)} | {b"x": b"y"}
     assert run(server, "scan").stdout == b"k0\nk1\nk2\nk3\nk4\nx\n"
@@ -140,6 +151,7 @@ def test_scan_output_keeps_one_line_per_key_whatever_it_holds(server: RespServer
     assert run(server, "scan", "--values").stdout == b"a\\nb\\\\\t\\x1b[2J\n"
 
 
+@pytest.mark.slow
 def test_scan_as_json_is_one_document(server: RespServer) -> None:
     assert json.loads(run(server, "scan", "-o", "json").stdout) == []
     server.values = {b"a": b"\xff", b"b": b"2", b"c": b"3"}
@@ -157,6 +169,7 @@ def test_scan_leaves_out_values_that_were_removed_meanwhile(server: RespServer) 
     assert run(server, "scan", "--values").stdout == b"a\t1\n"
 
 
+@pytest.mark.slow
 def test_a_truncated_scan_table_says_so(server: RespServer) -> None:
     server.values = {b"%04d" % number: b"" for number in range(1001)}
     cut = run(server, "scan", "-o", "table", "--count", "1000")
@@ -170,6 +183,7 @@ def test_a_truncated_scan_table_says_so(server: RespServer) -> None:
 # ---- status ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_status_exits_0_if_every_group_has_a_leader(server: RespServer) -> None:
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode(STATUS, resp3=True)
     shown = run(server, "status")
@@ -195,6 +209,7 @@ def test_status_fails_for_a_server_without_groups(server: RespServer) -> None:
 # ---- colours ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_colour_needs_a_terminal_and_respects_no_color(server: RespServer) -> None:
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode(STATUS, resp3=True)
     code, coloured = run_on_terminal(server, "status")
@@ -207,6 +222,7 @@ def test_colour_needs_a_terminal_and_respects_no_color(server: RespServer) -> No
     assert b"\x1b" not in run(server, "status", FORCE_COLOR="1").stdout
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_ends_the_scan_without_a_traceback(server: RespServer) -> None:
     server.values = {b"%06d" % number: b"" for number in range(50_000)}
     process = subprocess.Popen(
@@ -224,6 +240,7 @@ def test_a_closed_pipe_ends_the_scan_without_a_traceback(server: RespServer) -> 
     assert process.wait(timeout=60) == 1
 
 
+@pytest.mark.slow
 def test_nothing_is_sent_if_the_result_cannot_be_printed(server: RespServer) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "rafter_kv.cli", "incr", "n"],
@@ -242,6 +259,7 @@ def test_the_next_endpoint_answers_when_the_first_is_down(server: RespServer) ->
     assert run(f"{closed_endpoint()},{server.endpoint}", "get", "k").stdout == b"v"
 
 
+@pytest.mark.slow
 def test_an_option_wins_over_the_environment_before_and_after_the_command(
     server: RespServer,
 ) -> None:
@@ -253,6 +271,7 @@ def test_an_option_wins_over_the_environment_before_and_after_the_command(
     assert run(up, "-o", "json", "get", "k", "-o", "plain").stdout == b"v"
 
 
+@pytest.mark.slow
 def test_a_command_over_tls_succeeds_or_reports_the_cause(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     with RespServer(tls=server_tls(authority)) as server:
@@ -308,6 +327,7 @@ def test_an_error_of_the_server_exits_1_on_one_printable_line(server: RespServer
     assert (got.returncode, got.stderr) == (1, b"Error: ERR bad \\x1b[2J thing\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
@@ -341,6 +361,7 @@ def test_wrong_usage_exits_2_and_sends_nothing(
     assert server.connections == 0
 
 
+@pytest.mark.slow
 def test_version_and_help_need_no_server() -> None:
     nowhere = str(closed_endpoint())
     assert run(nowhere, "version").stdout.startswith(b"rafter-cli ")
@@ -365,6 +386,7 @@ def test_a_server_that_asks_for_a_password_is_explained(server: RespServer) -> N
     assert done.stderr.startswith(b"Error: authentication required: use RAFTERCLI_PASSWORD")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--limit", "1")])
 def test_scan_counts_the_other_types_on_standard_error(
     server: RespServer, options: tuple[str, ...]

@@ -23,6 +23,7 @@ def test_balance_shows_what_moves_and_the_data_that_go_with_it(server: RespServe
     assert (done.stdout, done.stderr) == (b"1\t2\t3\t100\t5\treplica\n", b"")
 
 
+@pytest.mark.slow
 def test_loads_are_considered_and_the_gain_is_shown(server: RespServer) -> None:
     groups = [
         group_row(1, 1, 2, data_bytes=GIB, commands_per_second=9000),
@@ -56,6 +57,7 @@ def test_an_unchanged_cluster_gets_advice_on_rebalancing(server: RespServer) -> 
     assert b"rafter-cli replicas 2" in done.stderr
 
 
+@pytest.mark.slow
 def test_leaders_are_shown_and_moved(server: RespServer) -> None:
     groups = [
         {"group": 1, "members": [1, 2], "leader": 2, "preferred": 1},
@@ -79,6 +81,7 @@ def test_leaders_are_shown_and_moved(server: RespServer) -> None:
     assert moved == [[b"1", b"2"], [b"2", b"1"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "code"), [(b"ok", 0), (b"alarm", 1), (b"incomplete", 5)])
 def test_the_leader_is_found_and_its_result_is_the_exit_code(
     server: RespServer, state: bytes, code: int

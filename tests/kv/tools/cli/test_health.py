@@ -13,6 +13,7 @@ NODES = [node_row(1), node_row(2)]
 GROUP = group_row(1, 1, 2, replicas=[{"node": node, "state": "serving"} for node in (1, 2)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "problems"),
     [
@@ -81,6 +82,7 @@ def test_only_the_voters_count_for_the_quorum_of_group_0(server: RespServer) -> 
         assert (b"group 0 has no quorum" in run(server, "health").stdout) == is_lost
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("days", "codes", "is_named"), [(30, [0, 0], False), (1, [0, 1], True), (-1, [0, 1], True)]
 )

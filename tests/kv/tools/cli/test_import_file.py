@@ -92,6 +92,7 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     assert server.values == {b"a": b"1", b"b": b"2"}
 
 
+@pytest.mark.slow
 def test_keys_of_modules_fail_an_import_unless_they_may_be_skipped(
     server: RespServer, file: Path
 ) -> None:
@@ -107,6 +108,7 @@ def test_keys_of_modules_fail_an_import_unless_they_may_be_skipped(
     assert server.values == {b"a": b"1"}
 
 
+@pytest.mark.slow
 def test_standard_input_is_read_and_a_dry_run_changes_nothing(
     server: RespServer, file: Path
 ) -> None:
@@ -117,6 +119,7 @@ def test_standard_input_is_read_and_a_dry_run_changes_nothing(
     assert server.values == {b"a": b"1", b"b": b"2"}
 
 
+@pytest.mark.slow
 def test_damage_is_located_and_only_a_pipe_is_imported_up_to_it(
     server: RespServer, file: Path
 ) -> None:
@@ -167,6 +170,7 @@ def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: 
     assert "have expired" in summary
 
 
+@pytest.mark.slow
 def test_an_unreadable_file_gives_a_one_line_error(server: RespServer, tmp_path: Path) -> None:
     text = tmp_path / "text"
     text.write_text("no dump")
@@ -181,6 +185,7 @@ def test_an_unreadable_file_gives_a_one_line_error(server: RespServer, tmp_path:
         assert b"Traceback" not in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("excess", [0, 1])
 def test_a_dry_run_refuses_the_keys_that_a_cluster_refuses(
     server: RespServer, file: Path, excess: int

@@ -23,6 +23,7 @@ def six_nodes(percent: int, **last: str) -> dict[str, Any]:
     return {"nodes": nodes, "groups": groups, "replication": 3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("percent", [44, 46])
 def test_health_passes_but_warns_if_a_lost_node_would_not_fit(
     server: RespServer, percent: int

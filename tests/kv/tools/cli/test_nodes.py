@@ -14,6 +14,7 @@ from tests.kv.resp_server import RespServer, encode
 from tests.kv.tools.cli.kit import answer_status, asked, group_row, node_row, run
 
 
+@pytest.mark.slow
 def test_nodes_are_listed_with_their_zones_and_replicas(server: RespServer) -> None:
     answer_status(server, {"nodes": [node_row(1), node_row(2, zone="b", stage="draining")]})
     assert run(server, "node", "list", "-o", "plain").stdout == (
@@ -22,6 +23,7 @@ def test_nodes_are_listed_with_their_zones_and_replicas(server: RespServer) -> N
     assert json.loads(run(server, "node", "list", "-o", "json").stdout)[1]["zone"] == "b"
 
 
+@pytest.mark.slow
 def test_a_node_that_is_added_gets_the_lines_for_its_configuration(server: RespServer) -> None:
     server.handlers[b"RAFTER.NODE"] = lambda command: (
         encode([4, b"t0ken", [b"1@h:1", b"2@h:2"]], resp3=True)
@@ -36,6 +38,7 @@ def test_a_node_that_is_added_gets_the_lines_for_its_configuration(server: RespS
     }  # fmt: skip
 
 
+@pytest.mark.slow
 def test_draining_waits_until_the_last_replica_has_left(server: RespServer) -> None:
     seen = asked(server)
     nodes = [node_row(1), node_row(2), node_row(3)]
@@ -59,6 +62,7 @@ def test_removing_waits_until_the_node_is_gone(server: RespServer) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, b"OK\n", b"0 groups left on node 2\n")
 
 
+@pytest.mark.slow
 def test_raising_the_replica_count_waits_for_the_new_replicas(server: RespServer) -> None:
     asked(server)
     answer_status(
@@ -71,6 +75,7 @@ def test_raising_the_replica_count_waits_for_the_new_replicas(server: RespServer
     assert run(server, "replicas", "0").returncode == 2
 
 
+@pytest.mark.slow
 def test_replace_succeeds_or_reports_the_cause(server: RespServer) -> None:
     seen: list[list[bytes]] = []
 
@@ -88,6 +93,7 @@ def test_replace_succeeds_or_reports_the_cause(server: RespServer) -> None:
     assert seen == [[b"2"], [b"2"], [b"2", b"00000000000000ab"]]
 
 
+@pytest.mark.slow
 def test_only_force_overrides_the_refusal_to_risk_a_quorum(server: RespServer) -> None:
     server.handlers[b"RAFTER.REPLACE"] = server.handlers[b"RAFTER.NODE"] = lambda command: (
         b"+OK\r\n" if command[-1] == b"FORCE" else b"-NOQUORUM the reason\r\n"

@@ -79,6 +79,7 @@ def test_a_plan_that_cannot_fit_is_not_started(server: RespServer) -> None:
     assert (run(server, "reshard", "2").returncode, changes) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("groups", "plan"), [("2", PLAN), ("auto", [])])
 def test_a_dry_run_changes_nothing(server: RespServer, groups: str, plan: object) -> None:
     changes = answer(server, IDLE)
@@ -92,6 +93,7 @@ def test_a_cancellation_waits_for_the_running_migration(server: RespServer) -> N
     assert (json.loads(done.stdout)["epoch"], changes) == (1, [b"CANCEL"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["", "0", "many", "--cancel --dry-run"])
 def test_wrong_usage_is_refused(server: RespServer, line: str) -> None:
     assert run(server, "reshard", *line.split()).returncode == 2

@@ -49,6 +49,7 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_an_empty_cluster_gets_all_that_has_not_expired(server: RespServer, file: Path) -> None:
     done = run(server, "restore", str(file))
     assert done.returncode == 0, done.stderr
@@ -58,6 +59,7 @@ def test_an_empty_cluster_gets_all_that_has_not_expired(server: RespServer, file
     assert server.names().count(b"SCRIPT") == 1, "the groups keep the same"
 
 
+@pytest.mark.slow
 def test_a_cluster_with_keys_is_refused_unless_told_otherwise(
     server: RespServer, file: Path
 ) -> None:
@@ -74,6 +76,7 @@ def test_a_cluster_with_keys_is_refused_unless_told_otherwise(
     assert server.values == {b"a": b"1", b"b": b"3"}
 
 
+@pytest.mark.slow
 def test_the_stream_of_a_running_feed_does_not_count_as_a_key(
     server: RespServer, file: Path
 ) -> None:
@@ -84,6 +87,7 @@ def test_the_stream_of_a_running_feed_does_not_count_as_a_key(
     assert b"database 0 has 2 keys" in run(server, "restore", str(file)).stderr
 
 
+@pytest.mark.slow
 def test_a_restore_that_loses_its_archive_says_how_to_resume(
     cluster: LoggedCluster, server: RespServer, tmp_path: Path
 ) -> None:
@@ -102,6 +106,7 @@ def test_a_restore_that_loses_its_archive_says_how_to_resume(
     assert b"-LOADING: the restore of the data of 2023-11-14 22:13:20.002 UTC" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_damaged_file_is_refused_before_anything_is_written(
     server: RespServer, file: Path
 ) -> None:
@@ -129,6 +134,7 @@ def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None
     ]
 
 
+@pytest.mark.slow
 def test_a_user_who_may_not_keep_clients_out_restores_nothing(
     server: RespServer, file: Path
 ) -> None:
@@ -146,6 +152,7 @@ def test_a_repair_of_some_keys_keeps_no_client_out(server: RespServer, file: Pat
     assert not any(b'"begin"' in each[-1] for each in server.commands)
 
 
+@pytest.mark.slow
 def test_match_restores_only_some_keys_and_no_scripts(server: RespServer, file: Path) -> None:
     done = run(server, "restore", str(file), "--match", "[b-f]*")
     assert (done.returncode, done.stderr) == (0, b"")

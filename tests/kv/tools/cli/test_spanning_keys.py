@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from rafter_kv.client.cluster_status import parse_status
 from rafter_kv.tools.cli.diagnosis import diagnose
 from tests.kv.resp_server import RespServer, encode
@@ -10,6 +12,7 @@ from tests.kv.tools.cli.kit import STATUS, answer_status, run
 SPANNING = {"shards": [{"node": 1, "shard": 0, "spanning_keys": 2}], "sharding": "fixed"}
 
 
+@pytest.mark.slow
 def test_status_names_the_keys_as_text_and_gives_the_cure(server: RespServer) -> None:
     answer_status(server, SPANNING)
     server.handlers[b"RAFTER.TOP"] = lambda _: encode([b"wait", b"\x1b[2J\n"], resp3=True)

@@ -218,6 +218,7 @@ def large_cluster(*down: int) -> ClusterStatus:
     return parse_status({"nodes": nodes, "groups": groups, "replication": 3})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("down", "verdict", "cause", "first_group"),
     [

@@ -105,6 +105,7 @@ def test_what_cannot_be_replayed_is_named(data: bytes, reason: str, tmp_path: Pa
         read(tmp_path / "aof", data)
 
 
+@pytest.mark.slow
 def test_a_single_file_is_replayed_but_not_from_a_pipe(tmp_path: Path) -> None:
     data = rdb_file(b"\x00\x01a\x011") + written("INCR a")
     (tmp_path / "aof").write_bytes(data)

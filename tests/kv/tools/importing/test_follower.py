@@ -64,6 +64,7 @@ def test_a_repeated_request_adds_no_entry(scene: Scene) -> None:
     )
 
 
+@pytest.mark.slow
 def test_keys_that_change_during_the_comparison_are_not_copied(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from tests.kv.resp_server import RespServer
 from tests.kv.tools.cli.kit import run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("record", "reason"),
     [(b"\xfe\x10\x00\x01b\x012", b"database 16"), (b"\x3c\x03new", b"in the value of new")],

@@ -75,6 +75,7 @@ def test_a_stream_keeps_pending_entries_that_were_trimmed_or_deleted(tmp_path: P
     assert found == stream
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [b"", b"key", b"{tag}key", b"a}b{", b"{}x", b"\xff"])
 def test_the_temporary_key_has_the_slot_of_its_key(key: bytes) -> None:
     name = name_beside(key)

@@ -56,6 +56,7 @@ def short_count(content: Iterable[object]) -> int:
     return sum(len(found) for found in content if isinstance(found, ShortKeys))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_file_has_the_same_keys_in_the_same_order(seed: int) -> None:
     data = file_of(random_entries(seed))
@@ -72,6 +73,7 @@ def test_the_keys_before_the_damage_of_a_file_are_yielded() -> None:
     assert caught.value.key == b"c"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_snapshot_has_the_same_keys(seed: int) -> None:
     databases = Databases()

@@ -20,6 +20,7 @@ def store() -> Store:
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [

@@ -13,6 +13,7 @@ WORDS = ["a", "A", " a, B", "", 'Ü"', "long" * 20]
 SCHEMA = "{0}t AS t TAG {0}s AS s TEXT SORTABLE {0}n AS n NUMERIC"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_json", [False, True])
 def test_the_index_has_the_values_of_the_documents(monkeypatch, is_json: bool) -> None:
     monkeypatch.setattr(value_codes, "VALUES_MAX", 4)

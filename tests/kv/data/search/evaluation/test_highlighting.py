@@ -14,6 +14,7 @@ def store(request: pytest.FixtureRequest) -> Store:
     return indexed("$[0] AS x TEXT $[1] AS y TEXT", line, head="ON JSON", count=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("search", "expected"),
     [

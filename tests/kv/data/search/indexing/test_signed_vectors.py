@@ -50,6 +50,7 @@ def kept_share(column: SignedColumn, query: Any, documents: BitMap | None = None
     return len(near | inside) / len(documents)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", METRICS)
 @pytest.mark.parametrize("dtype", [np.float32, np.float64])
 def test_signs_rule_out_most_vectors_but_no_neighbor(metric: bytes, dtype: type) -> None:
@@ -59,6 +60,7 @@ def test_signs_rule_out_most_vectors_but_no_neighbor(metric: bytes, dtype: type)
         assert np.mean([kept_share(column, query, documents) for query in vectors[2500:]]) < 0.25
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", METRICS)
 @pytest.mark.parametrize(
     ("center", "scale"),
@@ -84,6 +86,7 @@ def test_extreme_and_further_vectors_are_found_and_slow_down_no_others(metric: b
     assert np.mean([kept_share(column, query) for query in vectors[2000:]]) < 0.3
 
 
+@pytest.mark.slow
 def test_vectors_are_found_whether_or_not_their_moved_rows_are_signed_again() -> None:
     rng, vectors = np.random.default_rng(1), clustered(5000, WIDTH)
     column = signed(vectors[:2500])
@@ -111,6 +114,7 @@ def test_signing_may_go_on_during_a_search() -> None:
     assert 2090 in finish(work)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", range(1, 20, 2))
 def test_signs_may_be_given_up_during_a_search(steps: int) -> None:
     vectors = clustered(2500, WIDTH)
@@ -122,6 +126,7 @@ def test_signs_may_be_given_up_during_a_search(steps: int) -> None:
     assert 2090 in finish(work)
 
 
+@pytest.mark.slow
 def test_the_center_follows_vectors_that_are_replaced() -> None:
     vectors = clustered(2010, WIDTH)
     column = signed(vectors[:2000] + 5)
@@ -132,6 +137,7 @@ def test_the_center_follows_vectors_that_are_replaced() -> None:
     assert np.mean([kept_share(column, query) for query in vectors[2000:]]) < 0.25
 
 
+@pytest.mark.slow
 def test_the_memory_of_signs_is_counted_and_freed_with_scattered_vectors() -> None:
     vectors = clustered(4000, WIDTH)
     signed(vectors[:600])  # imports what numpy loads lazily
@@ -153,6 +159,7 @@ def writes_of(vectors: Any) -> list[list[bytes]]:
     return [[b"HSET", b"%d" % at, b"v", each.tobytes()] for at, each in enumerate(vectors)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["FLAT", "HNSW"])
 def test_only_hnsw_is_approximated(monkeypatch, algorithm: str) -> None:
     vectors = clustered(1300, WIDTH)
@@ -170,6 +177,7 @@ def test_only_hnsw_is_approximated(monkeypatch, algorithm: str) -> None:
     assert finds_itself(False)
 
 
+@pytest.mark.slow
 def test_an_index_that_fits_only_without_signs_is_built_without_them() -> None:
     vectors, store = clustered(3000, WIDTH), Store()
     store.write(*writes_of(vectors), f"FT.CREATE i SCHEMA v VECTOR FLAT {FIELD}")
@@ -200,6 +208,7 @@ def test_a_column_of_one_block_finds_what_measuring_all_does(monkeypatch, metric
             assert [*found] == [*numbers[distances <= np.sort(distances)[3]]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("element", ["FLOAT16", "BFLOAT16"])
 def test_signs_change_no_page_of_tied_neighbors(element: str) -> None:
     vectors = clustered(600, WIDTH).repeat(3, axis=0)

@@ -10,6 +10,7 @@ def test_bits_are_counted_from_none_to_all() -> None:
     assert counts.tolist() == bits.sum(axis=0).tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("degrees", [35, 60, 90, 120])
 def test_a_bound_fails_a_little_less_often_than_its_risk(degrees: int) -> None:
     rng, angle = np.random.default_rng(degrees), np.radians(degrees)

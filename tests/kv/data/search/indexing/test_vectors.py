@@ -46,6 +46,7 @@ def test_a_document_with_several_vectors_is_as_near_as_the_nearest() -> None:
     assert store.keys("@v:[VECTOR_RANGE 1 $q]", "PARAMS 2 q", blob(0)) == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", [b"L2", b"IP", b"COSINE"])
 @pytest.mark.parametrize(("center", "scale"), [(0, 1), (1000, 1e-3), (0, 1e25), (0, 1e-25)])
 def test_rounding_never_loses_a_neighbor(

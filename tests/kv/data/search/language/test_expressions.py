@@ -65,6 +65,7 @@ def test_a_bad_expression_gets_a_clear_error(text: str, error: str) -> None:
     assert error in raised.value.line
 
 
+@pytest.mark.slow
 def test_any_operands_give_a_value_or_an_error() -> None:
     rng = Random(1)
     leaves = [

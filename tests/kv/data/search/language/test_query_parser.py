@@ -39,6 +39,7 @@ def test_dialects_differ_in_precedence(store: Store, query: str, first: str, sec
     assert found == [first, second]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "found"),
     [
@@ -84,6 +85,7 @@ def test_a_parameter_is_never_syntax(store: Store, query: str, value: bytes) -> 
     assert store.keys(query, "PARAMS 4 q red p", value) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "error"),
     [
@@ -171,6 +173,7 @@ PIECES = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(1, 100)))
 def test_a_mutated_search_gets_a_reply_or_an_error(seed: int) -> None:
     rng, store = Random(seed), Store()

@@ -16,6 +16,7 @@ def store(monkeypatch: pytest.MonkeyPatch) -> Store:
     return indexed("t TAG", f"HSET a list {values} long {'x' * 5000} n 1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [

@@ -210,6 +210,7 @@ def test_replicas_notice_a_difference(sample: Sample) -> None:
     assert (digest(other.machine) == digest(group.machine)) == (sample.name in UNDIGESTED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [HALF, range(16384)], ids=["some slots", "all slots"])
 def test_a_new_group_gets_it_and_an_emptied_one_drops_it(sample: Sample, slots: range) -> None:
     move, is_emptied = Move(slots), slots is not HALF
@@ -225,6 +226,7 @@ def test_a_new_group_gets_it_and_an_emptied_one_drops_it(sample: Sample, slots: 
     assert sample.names(move.source.follower) == (set() if is_emptied else names)
 
 
+@pytest.mark.slow
 def test_an_aborted_migration_leaves_nothing_that_outlasts_the_next(sample: Sample) -> None:
     move = Move(HALF)
     move.begin()
@@ -238,6 +240,7 @@ def test_an_aborted_migration_leaves_nothing_that_outlasts_the_next(sample: Samp
     assert sample.names(move.target.follower) == set()
 
 
+@pytest.mark.slow
 def test_a_recovery_gives_it_to_a_group_that_begins_empty(sample: Sample) -> None:
     with LoggedCluster(groups=1) as cluster:
         cluster.step(1, sample.write(b"one"), sample.write(b"two"), sample.write(b"three"))
@@ -254,6 +257,7 @@ def test_a_recovery_gives_it_to_a_group_that_begins_empty(sample: Sample) -> Non
     assert len(homes) == len(new.databases.feeds.feeds)
 
 
+@pytest.mark.slow
 def test_a_backup_is_counted_compared_and_restored(sample: Sample, target: Target) -> None:
     group, counts = sample.fill(), SnapshotCounts()
     counts.take([image_of(group.machine)])
@@ -268,6 +272,7 @@ def test_a_backup_is_counted_compared_and_restored(sample: Sample, target: Targe
     assert target.count(*sample.restored) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", [(b"one", b"two"), (b"two", b"one")], ids=["in copy", "in log"])
 def test_an_archive_restores_it_to_a_point_in_time(
     sample: Sample, target: Target, tmp_path: Path, order: tuple[bytes, bytes]
@@ -388,6 +393,7 @@ def test_an_unknown_kind_is_backed_up_all_the_same(tmp_path: Path) -> None:
     assert [b"".join(each.chunks) for each in groups] == [image]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_in_copy", "error"), [(True, b"does not know (frame 200)"), (False, b"b'RULE', unknown")]
 )

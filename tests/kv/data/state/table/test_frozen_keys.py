@@ -19,6 +19,7 @@ CHANGES = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=100)
 @given(CHANGES, st.integers(0, BUCKET_COUNT))
 def test_frozen_keys_stay_as_they_were(changes: list[tuple[str, int]], read_before: int) -> None:
@@ -65,6 +66,7 @@ class ChangedMeanwhile(dict[bytes, Any]):
         return copied
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("of_deadlines", [False, True], ids=["values", "deadlines"])
 @pytest.mark.parametrize("change", ["put", "add", "remove", "persist", "clear", "twice"])
 @pytest.mark.parametrize("size", [1, 5000], ids=["record", "object"])

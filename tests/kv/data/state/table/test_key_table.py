@@ -120,6 +120,7 @@ class Model:
         assert table.used_bytes == sum(map(table.bytes_of, expected))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(scaled(4, 60)))
 def test_a_table_and_its_frozen_view_match_a_model_while_it_grows_and_shrinks(seed: int) -> None:
     model = Model(seed)

@@ -7,6 +7,7 @@ from rafter_kv.server.front_end.in_flight.transaction import (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fitting", [0, 600_000])
 def test_more_commands_are_queued_while_the_node_has_memory_for_them(fitting: int) -> None:
     queued, command = QueuedCommands(1 << 40, lambda: fitting * EXECUTION_BYTES), [b"PING"]
