@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Usage: install-packages.sh [COMMAND:]PACKAGE...
-# Installs Debian packages, except those whose command is there already.
+# Installs Debian packages, except those that are installed or whose command is there already.
 set -euo pipefail
 retry=$(dirname "$0")/retry.sh
 
 missing=()
 for each in "$@"; do
-  [[ $each == *:* ]] && command -v "${each%:*}" > /dev/null || missing+=("${each#*:}")
+  [[ $each == *:* ]] && command -v "${each%:*}" > /dev/null && continue
+  [[ $(dpkg-query --show --showformat '${db:Status-Status}' "${each#*:}" 2>&1) == installed ]] \
+    || missing+=("${each#*:}")
 done
 ((${#missing[@]})) || exit 0
 
