@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import functools
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_transport import Channel, Limits, Registry
 from rafter_transport.dial import dial
 from rafter_transport.handshake import HandshakeRefusedError, Lane, decode_answer, encode_hello
@@ -30,10 +32,11 @@ from tests.transport.tls_support import Authority
 
 ID = 40_000
 Nodes = dict[int, tuple[str, int]]
+hello_of = functools.partial(make_hello, feature_level=FEATURE_LEVEL)
 
 
 def node_of(nodes: Nodes, shard: int = 0, shards: int = 1, **more: Any) -> Peer:
-    node = Peer(make_hello(1, shard, shards, feature_level=9), nodes, **more)
+    node = Peer(hello_of(1, shard, shards, feature_level=FEATURE_LEVEL + 1), nodes, **more)
     node.exchanger.serve_guests([Channel.REQUEST])
     return node
 
@@ -42,7 +45,7 @@ def node_of(nodes: Nodes, shard: int = 0, shards: int = 1, **more: Any) -> Peer:
 async def guest_of(
     nodes: Nodes, number: int = ID, tls: PeerTls | None = None, **changes: Any
 ) -> AsyncIterator[Peer]:
-    guest = Peer(make_hello(number, lane=Lane.GUEST, **changes), nodes, tls=tls)
+    guest = Peer(hello_of(number, lane=Lane.GUEST, **changes), nodes, tls=tls)
     guest.exchanger.start_as_guest()
     try:
         yield guest
@@ -53,7 +56,7 @@ async def guest_of(
 async def raw_guest(node: Peer, number: int = ID) -> RawPeer:
     """Connect a guest that reads only when the test does. Raises HandshakeRefusedError."""
     raw = await RawPeer.dial(node.port)
-    raw.write(encode_hello(make_hello(number, lane=Lane.GUEST)))
+    raw.write(encode_hello(hello_of(number, lane=Lane.GUEST)))
     try:
         decode_answer(await raw.read())
     except HandshakeRefusedError:
@@ -136,7 +139,7 @@ def test_guests_have_a_connection_limit_of_their_own() -> None:
             guests = [await raw_guest(node, ID + at) for at in range(3)]
             with pytest.raises(HandshakeRefusedError, match=r"raise peer\.gateways_max"):
                 await raw_guest(node, ID + 3)
-            async with Peer(make_hello(2), nodes) as other:
+            async with Peer(hello_of(2), nodes) as other:
                 await other.until_up(1)
             for guest in guests:
                 await guest.close()
@@ -161,10 +164,10 @@ def test_little_waits_for_a_guest_that_does_not_read() -> None:
 def test_a_higher_level_shuts_older_guests_out_with_advice() -> None:
     async def main() -> None:
         nodes = addresses(1)
-        async with node_of(nodes) as node, guest_of(nodes, feature_level=8):
+        async with node_of(nodes) as node, guest_of(nodes):
             await node.until_up(ID)
             with LogRecorder() as log:
-                node.exchanger.raise_feature_level(9)
+                node.exchanger.raise_feature_level(FEATURE_LEVEL + 1)
                 assert not node.exchanger.guests
                 assert "install the version that node 1 runs" in await log.until("is too old")
 
@@ -179,7 +182,7 @@ def test_a_guest_notices_a_node_that_has_lost_its_data() -> None:
                 await guest.until_up(1)
             await guest.until_down(1)
             assert not guest.exchanger.has_found_stranger()
-            emptied = Peer(make_hello(1, incarnation=5), nodes)
+            emptied = Peer(hello_of(1, incarnation=5), nodes)
             emptied.exchanger.serve_guests([])
             async with emptied:
                 await until(guest.exchanger.has_found_stranger)
@@ -205,7 +208,7 @@ def test_the_certificate_of_gateways_opens_their_lane_and_no_other(
         tls = PeerTls(GUEST if name == "node-gateway" else ID, authority.files(name))
         async with node_of(nodes, tls=authority.tls(1)) as node:
             dialling = dial(
-                1, 0, lane, hello=make_hello(number), registry=Registry(2, nodes), limits=QUICK,
+                1, 0, lane, hello=hello_of(number), registry=Registry(2, nodes), limits=QUICK,
                 tls=tls, on_lost=lambda _: None, loop=asyncio.get_running_loop(),
             )  # fmt: skip
             if is_accepted:

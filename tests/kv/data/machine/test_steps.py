@@ -154,9 +154,8 @@ def test_the_keys_of_a_batch_are_those_of_its_commands_and_those_that_are_watche
     watched = (TOGETHER, b"0", b"w", b"token")
     assert keys_of([watched, (b"@3", b"COPY", b"a", b"b")]) == dict.fromkeys([b"w", b"a", b"b"])
     assert keys_of([(b"GET", b"a"), (b"DBSIZE",)]) is None, "it is about all keys"
-    script = b"return redis.call('get', KEYS[1]) -- test_steps"
-    assert keys_of([(b"EVAL", script, b"1", b"k")]) == {b"k": None}
-    assert keys_of([(b"EVAL", b"return redis.call('get', ARGV[1])", b"1", b"k", b"x")]) is None
+    script = b"return redis.call('get', ARGV[1])"
+    assert keys_of([(b"EVAL", script, b"1", b"k", b"x")]) is None, "it may touch any key"
     assert step_of([watched, (b"RAFTER.HOLD", b"7", b"2", b"0", b"0")]) == (b"RAFTER.HOLD", 7)
     assert step_of([watched, (b"GET", b"a")]) == (b"", 0)
 

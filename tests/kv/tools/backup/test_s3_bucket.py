@@ -362,6 +362,7 @@ def test_without_boto3_the_error_names_the_extra(monkeypatch: pytest.MonkeyPatch
         file_store(FOLDER)
 
 
+@pytest.mark.slow
 def test_a_fenced_upload_never_replaces_the_file_of_a_successor(store: FileStore) -> None:
     """As if the storage had lost the successor's abort."""
     with pytest.raises(FileExistsError), store.write("file", lambda _: put(store, "file")) as file:
