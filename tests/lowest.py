@@ -1,6 +1,6 @@
 """`make test-lowest` installs what this prints: every dependency at its lower bound.
 
-Of the developers' tools there are those that the tests import, at their lower bounds as well.
+That includes the tools of the extra `test`.
 With `--sample` it prints the tests of `make test-lowest-sample` instead.
 """
 
@@ -13,18 +13,6 @@ from pathlib import Path
 from typing import Any
 
 PROJECT = Path(__file__).parents[1] / "pyproject.toml"
-OF_TESTS = {
-    "hypothesis",
-    "jsonpath-rfc9535",
-    "pydantic",
-    "pytest",
-    "pytest-timeout",
-    "pytest-xdist",
-    "pytz",
-    "pyyaml",
-    "redis",
-    "trustme",
-}
 SAMPLE = {
     "tests/core/test_serializer.py": "hypothesis msgpack mypy-extensions",
     "tests/daemon/objects/test_exactness.py": "pytz",
@@ -60,8 +48,7 @@ def lowest(project: dict[str, Any]) -> list[str]:
     The bound of an extra replaces that of the library.
     """
     extras = project["optional-dependencies"]
-    tools = extras["dev"]
-    named = [tool for tool in tools if re.split(r"[^a-z0-9-]", tool)[0] in OF_TESTS]
+    named = [tool for tool in extras["test"] if not tool.startswith("rafter[")]
     pinned = {}
     for requirement in project["dependencies"] + extras["server"] + extras["s3"] + named:
         bounded = BOUNDED.fullmatch(requirement.partition(";")[0])  # tests run where markers hold

@@ -208,6 +208,7 @@ def test_the_others_elect_after_the_death_of_the_leader(settings: dict[str, Any]
     assert len([node for node in net.leaders() if node != 1]) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check_quorum", [True, False])
 @pytest.mark.parametrize("pre_votes", list(product((True, False), repeat=2)), ids=str)
 def test_a_partitioned_node_rejoins(check_quorum: bool, pre_votes: tuple[bool, bool]) -> None:

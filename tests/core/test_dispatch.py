@@ -166,6 +166,7 @@ def test_requests_from_unknown_nodes_are_accepted(kind: MessageKind) -> None:
     driven.node.step(message_of(kind, driven.node.term, sender=8))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", sorted(set(KINDS) - REMOTE_KINDS))
 @pytest.mark.parametrize("sender", [1, 2, APPEND_THREAD, APPLY_THREAD])
 def test_local_kinds_come_only_from_their_storage_thread(kind: MessageKind, sender: int) -> None:

@@ -93,6 +93,7 @@ def test_the_size_of_payloads_leaves_the_rest_of_the_entries_out() -> None:
     assert payloads_bytes([entry(9, 1, b"abc"), entry(9, 2), entry(9, 3, b"de")]) == 5
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 50), max_size=12), st.integers(0, 400))
 def test_limit_returns_the_longest_prefix_that_fits_but_at_least_one(
     sizes: list[int], bytes_max: int

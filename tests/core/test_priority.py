@@ -137,6 +137,7 @@ def test_a_group_elects_a_leader_whichever_node_is_down(
     assert [network[node].payloads for node in up] == [[b"x"]] * len(up)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", [1, 2, 3, 4, 5])
 def test_the_best_of_those_that_are_up_gets_a_chance_in_five(down: int) -> None:
     network = ranked(1, 2, 3, 4, 5)

@@ -49,6 +49,7 @@ REQUESTS: list[Callable[[RawNode], object]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("request_of", REQUESTS)
 @pytest.mark.parametrize("make", [sleeping_leader, sleeping_follower])
 def test_any_request_wakes(

@@ -61,6 +61,7 @@ def test_majority_index_is_the_highest_index_that_a_majority_reached(count: int)
         assert majority_index(acknowledged) == naive_index(acknowledged), acknowledged
 
 
+@pytest.mark.slow
 @given(indexes)
 def test_majority_index_of_any_group_is_that_of_the_naive_rule(acknowledged: list[int]) -> None:
     assert majority_index(acknowledged) == naive_index(acknowledged)
@@ -115,6 +116,7 @@ def test_joint_index_is_the_minimum_of_the_halves(left: list[int], right: list[i
     assert quorum_index([left, left]) == quorum_index([left]) == majority_index(left)
 
 
+@pytest.mark.slow
 @given(indexes.filter(bool))
 def test_acknowledgements_below_the_quorum_index_do_not_matter(acknowledged: list[int]) -> None:
     """Only whether a node reached the index counts, not by how much it missed it."""

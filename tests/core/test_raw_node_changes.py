@@ -85,6 +85,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @both_modes
 @pytest.mark.parametrize(("change", "entered", "left"), CASES)
 def test_a_change_leads_to_this_configuration(

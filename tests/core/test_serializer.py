@@ -50,6 +50,7 @@ SNAPSHOT_ITEM: list[object] = [7, 2, [[1, 2, 3], [], [], [], False, []], b"image
 # Entries ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("items", "text"),
     [
@@ -217,6 +218,7 @@ def test_a_long_error_message_is_truncated() -> None:
     assert len(str(caught.value)) < 300
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("item", "text"),
     [
@@ -303,6 +305,7 @@ def test_trailing_bytes_are_refused(data: bytes) -> None:
             unpack(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [

@@ -125,6 +125,7 @@ def test_freeing_runs_no_other_work_within_its_caller() -> None:
     assert steps == []
 
 
+@pytest.mark.slow
 def test_the_collector_never_has_very_many_new_objects_to_look_through() -> None:
     """It would not begin by itself: as many are freed as are made."""
     old, new = [[number] for number in range(50_000)], list[list[int]]()

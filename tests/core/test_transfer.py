@@ -53,6 +53,7 @@ def transfer(net: Network, asked: int, to: int) -> None:
 # ---- handing over ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asked", [1, 2, 3])
 @pytest.mark.parametrize("check_quorum", [False, True])
 @pytest.mark.parametrize("pre_vote", [False, True])

@@ -128,6 +128,7 @@ def test_quit_stops_every_node_in_order(run: Run) -> None:
         )
 
 
+@pytest.mark.slow
 def test_a_node_can_be_killed_and_started_again(run: Run) -> None:
     status, lines = run(DIES_ONCE, RESTARTS_NODE_ONE)
     assert status == 0
@@ -136,6 +137,7 @@ def test_a_node_can_be_killed_and_started_again(run: Run) -> None:
     assert "[1] bye" in lines
 
 
+@pytest.mark.slow
 def test_the_end_of_the_last_node_ends_the_cluster_with_an_error(run: Run) -> None:
     status, lines = run("sys.exit(2)", "sys.exit(1)")
     assert status == 1

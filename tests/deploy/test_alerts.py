@@ -45,6 +45,7 @@ def test_evictions_silence_the_memory_alert_only_in_their_own_cluster(
     expect_firing(tmp_path, series, "RafterMemoryHigh", ["b1"])
 
 
+@pytest.mark.slow
 def test_a_certificate_raises_its_alert_two_weeks_before_it_expires(tmp_path: Path) -> None:
     series = {
         f'rafter_certificate_expiry_timestamp_seconds{{instance="{days}"}}': f"{days * 86400}+0x20"
@@ -53,6 +54,7 @@ def test_a_certificate_raises_its_alert_two_weeks_before_it_expires(tmp_path: Pa
     expect_firing(tmp_path, series, "RafterCertificateExpiring", ["0", "13"])
 
 
+@pytest.mark.slow
 def test_only_clusters_that_record_drills_are_alerted_when_these_stop(tmp_path: Path) -> None:
     """The time of the evaluation is 900, so earlier drills have negative times."""
     series = {
@@ -62,6 +64,7 @@ def test_only_clusters_that_record_drills_are_alerted_when_these_stop(tmp_path: 
     expect_firing(tmp_path, series, "RafterDrillOld", ["old"])
 
 
+@pytest.mark.slow
 def test_only_lasting_lag_raises_an_alert(tmp_path: Path) -> None:
     series = {
         f'rafter_raft_apply_lag_seconds{{instance="{name}", group="1"}}': values

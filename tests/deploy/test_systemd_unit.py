@@ -142,6 +142,7 @@ def test_output_without_a_priority_is_logged_as_an_error() -> None:
     assert "SyslogLevel=err" in UNIT.read_text(encoding="utf-8").splitlines()
 
 
+@pytest.mark.slow
 @needs_systemd_analyze
 def test_the_printed_units_verify_with_the_guides_settings_for_tls(tmp_path: Path) -> None:
     drop_in = example("backup", "[Service]\nLoadCredential")

@@ -86,6 +86,7 @@ def test_a_file_that_mixes_models_is_invalid(tmp_path: Path) -> None:
     assert lines[1] == "bad file: key 'k' has add, delete: no model has all of them"
 
 
+@pytest.mark.slow
 def test_it_runs_as_a_module(tmp_path: Path) -> None:
     path = saved(tmp_path / "h", plant("lost_write", Random(1)))
     done = subprocess.run(

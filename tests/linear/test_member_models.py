@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.linear.checker import check
 from tests.linear.history import History, Operation, Outcome
 from tests.linear.kit import answers
@@ -70,6 +72,7 @@ def test_the_search_has_no_opinion_on_pools() -> None:
     assert is_explained(Pool(), step("take", result=b"a", at=1), step("put", b"1", b"b", at=2))
 
 
+@pytest.mark.slow
 def test_pipelined_pops_tell_the_order_of_many_pushes_of_unknown_outcome() -> None:
     values = [b"%d" % number for number in range(12)]
     pushes = [

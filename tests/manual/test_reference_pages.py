@@ -16,6 +16,7 @@ def page(name):
     return (ROOT / f"docs/reference/{name}.md").read_text("utf-8")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FILES)
 def test_a_generated_file_is_current(name):
     assert (ROOT / name).read_text("utf-8") == text_of(name), "run `make docs`"

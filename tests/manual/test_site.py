@@ -55,6 +55,7 @@ def test_a_broken_link_fails_the_build(tmp_path, link):
         build(tmp_path, f"[text]({link})")
 
 
+@pytest.mark.slow
 def test_a_page_that_is_written_for_github_keeps_its_links_and_tables(tmp_path):
     links = "[a](#a-nodes-wal---files) [b](../example.py) `f[0](x)`"
     page = build(tmp_path, f"{links}\n\n| A |\n|---|\n| `x \\| y` |")

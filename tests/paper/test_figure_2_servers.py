@@ -54,6 +54,7 @@ def test_what_is_committed_is_applied_in_the_order_of_the_log() -> None:
     assert driven.node.applied == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("role", "prepare"), ROLES, ids=lambda value: getattr(value, "name", ""))
 @pytest.mark.parametrize(
     ("kind", "leader"),
@@ -205,6 +206,7 @@ def test_an_election_restarts_the_timer() -> None:
 # ---- candidates 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "votes", "role"),
     [

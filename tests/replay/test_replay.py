@@ -103,6 +103,7 @@ def test_one_failure_among_passes_fails_all(tmp_path: Path) -> None:
     assert output.endswith("1 passed, 1 failed\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [

@@ -133,6 +133,7 @@ def test_name_of_a_spare_is_never_durable_before_its_zeros() -> None:
                 assert survivor.contents(chore.spare) == bytes(segment_bytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [EIO, ENOSPC])
 @pytest.mark.parametrize(
     ("method", "step"),

@@ -183,6 +183,7 @@ def test_a_retired_segment_left_on_disk_is_removed_at_the_next_start() -> None:
 # What is rewritten.
 
 
+@pytest.mark.slow
 def test_idle_groups_are_rewritten_with_all_that_is_known_of_them() -> None:
     files, manager = on_fake_disk()
     append(manager, 3, entries(1, 2, 4), HardState(9, 3, 2))
@@ -252,6 +253,7 @@ def test_write_that_replaces_what_is_copied_in_the_same_job_wins() -> None:
     manager.close()
 
 
+@pytest.mark.slow
 def test_one_job_rewrites_a_bounded_part() -> None:
     segment_bytes = 1 << 20
     files, manager = on_fake_disk(segment_bytes=segment_bytes)
@@ -443,6 +445,7 @@ def test_damaged_record_is_not_rewritten_keeps_its_segment_and_harms_nobody() ->
     manager.close()
 
 
+@pytest.mark.slow
 def test_log_is_cleaned_again_when_the_damaged_record_is_not_needed_any_more() -> None:
     files, manager, busy = damaged_cold_record()
     busy.churn(20)

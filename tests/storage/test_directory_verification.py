@@ -135,6 +135,7 @@ def test_damage_of_a_log_comes_with_its_file_and_offset(node: Path) -> None:
         assert [damage[:2] for damage in verify(node).damages] == [(path, offset)]
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_the_identity_is_found(node: Path) -> None:
     path = node / "identity"
     text = path.read_text(encoding="ascii")
@@ -145,12 +146,14 @@ def test_every_flipped_byte_of_the_identity_is_found(node: Path) -> None:
             assert verify(node).damages[0][:2] == (path, 0), offset
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [b"", b"[]", b"{}", b"[" * 60_000, b"null", b"\xff"])
 def test_an_invalid_identity_is_damage(node: Path, data: bytes) -> None:
     (node / "identity").write_bytes(data)
     assert verify(node).damages[0][:2] == (node / "identity", 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [

@@ -368,6 +368,7 @@ def test_directories_are_renamed_with_what_is_in_them(volume: Volume) -> None:
     assert volume.files.names(volume.base / "d") == ["c"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "target", "expected"),
     [

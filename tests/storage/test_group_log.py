@@ -78,6 +78,7 @@ def test_indexes_outside_the_log_are_compacted_or_unavailable(tmp_path: Path) ->
     manager.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tail_bytes_max", [0, 700, 1 << 20])
 def test_byte_limit_cuts_alike_in_memory_and_on_disk(tmp_path: Path, tail_bytes_max: int) -> None:
     manager = open_manager(tmp_path, tail_bytes_max=tail_bytes_max)
@@ -186,6 +187,7 @@ def leave(manager: SegmentManager, *, is_clean: bool) -> None:
         abandon(manager)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_clean", [False, True])
 @pytest.mark.parametrize("is_sealed", [False, True])
 @pytest.mark.parametrize("has_dump", [False, True])

@@ -83,6 +83,7 @@ def test_wire_form_is_the_documented_one() -> None:
     assert pack_metadata(expected) == wire()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "reason"),
     [

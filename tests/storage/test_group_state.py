@@ -452,6 +452,7 @@ def test_reset_whose_metadata_cannot_be_read_empties_the_log() -> None:
     assert (state.index.first_index, state.index.last_index) == (1, 2)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 1 << 32))
 def test_any_history_is_recovered_as_it_was(seed: int) -> None:
     draw = random.Random(seed)

@@ -113,6 +113,7 @@ def test_every_flipped_byte_is_detected_or_harmless(tmp_path: Path) -> None:
                 assert load(tmp_path / "n1") == created
 
 
+@pytest.mark.slow
 def test_every_shortened_identity_is_detected(tmp_path: Path) -> None:
     load(tmp_path / "n1")
     path = tmp_path / "n1/identity"
@@ -179,6 +180,7 @@ def test_words_of_64_bits_are_kept_where_no_reader_rounds_them(tmp_path: Path) -
     assert fields["cluster_id"] == f"{created.cluster_id:016x}"
 
 
+@pytest.mark.slow
 def test_the_snapshot_directory_is_durable_before_the_identity() -> None:
     files = FakeFileSystem()
     path = files.base / "n1"
@@ -195,6 +197,7 @@ def test_the_snapshot_directory_is_durable_before_the_identity() -> None:
                     assert load(path, left, draw=lambda: 0) == created
 
 
+@pytest.mark.slow
 def test_first_start_that_crashed_anywhere_can_be_repeated_and_is_durable_then() -> None:
     files = FakeFileSystem()
     path = files.base / "n1"

@@ -163,6 +163,7 @@ def test_an_unaltered_section_is_accepted() -> None:
     assert decode_dump(altered(fault="reason", metadata=None), HEADER, END) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [

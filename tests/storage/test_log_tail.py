@@ -74,6 +74,7 @@ def test_mark_needs_room(
     writer.close()
 
 
+@pytest.mark.slow
 def test_direct_log_begins_at_a_block_wherever_it_ended() -> None:
     for body_bytes in range(0, 4200, 56):
         files, position, buffered = make(body_bytes)

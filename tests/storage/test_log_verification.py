@@ -436,6 +436,7 @@ def test_a_mark_that_moves_the_log_start_backwards_is_damage(small: Path) -> Non
     assert "the log is said to begin at segment 0" in verify(small).damages[0].reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "group", "hard_state", "entries_range", "body", "reason"),
     [

@@ -1,5 +1,6 @@
 """Tests of rafter_storage.recent."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -76,6 +77,7 @@ def test_the_newest_batch_stays_however_large() -> None:
     assert held(recent) == newest
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 8)), max_size=40))
 def test_cache_is_always_a_suffix_of_the_log_and_within_its_bound(
     steps: list[tuple[int, int]],

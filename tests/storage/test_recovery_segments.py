@@ -335,6 +335,7 @@ def test_record_of_an_unknown_kind_stops_the_start_and_is_not_cut(tmp_path: Path
     assert path.read_bytes() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", range(1, 12))
 def test_disk_that_cannot_be_read_stops_the_start_or_is_done_without(
     tmp_path: Path, call: int

@@ -187,6 +187,7 @@ def test_mark_says_where_the_log_begins_and_that_it_is_synced(tmp_path: Path) ->
 # Torn tails.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fill", [b"\0", b"\xff"])
 def test_any_512_byte_pieces_of_the_last_job_may_be_missing(tmp_path: Path, fill: bytes) -> None:
     jobs = TwoJobs(payload_bytes=400)
@@ -293,6 +294,7 @@ def test_leftovers_of_a_cut_tail_never_continue_the_log(tmp_path: Path, jobs: Tw
 # Corruption.
 
 
+@pytest.mark.slow
 def test_a_damaged_synced_prefix_belongs_to_no_group_and_stops_the_scan(
     tmp_path: Path, jobs: TwoJobs
 ) -> None:

@@ -63,6 +63,7 @@ def test_one_job_of_many_groups_is_one_write_and_one_sync() -> None:
     manager.close()
 
 
+@pytest.mark.slow
 def test_a_job_with_more_buffers_than_one_call_accepts_is_written_whole() -> None:
     files, manager = on_fake_disk(segment_bytes=1 << 20)
     write(manager, *(GroupWrite(group, None, entries(1, 1)) for group in range(1500)))

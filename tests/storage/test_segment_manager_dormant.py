@@ -70,6 +70,7 @@ def test_probes_of_the_disk_do_not_grow_a_dormant_log() -> None:
     assert sizes(files) == [DORMANT_SEGMENT_BYTES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", CrashMode)
 @pytest.mark.parametrize("steps", range(3))
 def test_a_group_that_arrives_while_the_log_shrinks_survives_a_crash(

@@ -241,6 +241,7 @@ def test_damaged_group_is_refused_without_harm_to_the_others() -> None:
     manager.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_failed_open_closes_what_it_opened(is_direct: bool) -> None:
     opened: FakeFileSystem

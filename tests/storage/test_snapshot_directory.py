@@ -96,6 +96,7 @@ def test_the_newest_draft_of_a_newer_snapshot_is_kept_and_no_other(
         assert files.names(group) == [published_name(10), path.name]
 
 
+@pytest.mark.slow
 def test_a_draft_whose_manifest_flipped_in_any_byte_is_removed() -> None:
     """Nothing else says what it is to become, or of which group and index."""
     files, group = drafts_in((20, 3))

@@ -124,6 +124,7 @@ def file_body(position: int, value: object) -> bytes:
     return body(_4=[file])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "message"),
     [

@@ -102,6 +102,7 @@ def test_number_of_files_is_bounded() -> None:
     assert len(writer.finish().manifest.files) == FILES_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT, errno.EIO])
 @pytest.mark.parametrize(
     ("method", "count"),

@@ -46,6 +46,7 @@ def test_an_exception_ends_a_process_as_any_other() -> None:
     assert done.stderr.endswith(b"ValueError: said by the child\n")
 
 
+@pytest.mark.slow
 def test_a_process_has_none_of_the_descriptors_of_others() -> None:
     other = warm.start(PROGRAM, "stay")
     # The three that are its own, and that of the directory it reads.

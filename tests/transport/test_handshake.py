@@ -99,6 +99,7 @@ def test_any_fields_behind_the_magic_give_a_hello_or_a_handshake_error(fields: l
     assert decode_hello(encode_hello(decoded)) == decoded
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value"),
     [

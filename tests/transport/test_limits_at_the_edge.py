@@ -74,6 +74,7 @@ def item_of(size: int) -> bytes:
     return item
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("edge", EDGES)
 def test_received_frames_are_limited_in_length(loop_kind: str, edge: int) -> None:

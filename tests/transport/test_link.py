@@ -205,6 +205,7 @@ def test_a_link_closed_before_its_socket_is_made_shuts_it(loop_kind: str) -> Non
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize(
     ("turn_seconds", "frames_max"),

@@ -1,5 +1,7 @@
 """What becomes of open links when the exchanger closes."""
 
+import pytest
+
 from rafter_transport import (
     Channel,
 )
@@ -17,6 +19,7 @@ from tests.transport.support import (
 )
 
 
+@pytest.mark.slow
 @every_loop
 def test_close_sends_posted_items_and_runs_no_callback(loop_kind: str) -> None:
     async def main() -> None:

@@ -1,5 +1,6 @@
 """The outbox over a link that records."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -11,6 +12,7 @@ from rafter_transport.payload import pack_item, unpack_payload
 from tests.transport.support import RecordingLink
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.sampled_from(list(Channel)), st.binary(max_size=90)), max_size=60),
     st.integers(30, 200),

@@ -3,6 +3,8 @@
 import asyncio
 from typing import Any
 
+import pytest
+
 from rafter_transport import (
     Channel,
     NodeInfo,
@@ -255,6 +257,7 @@ def test_a_link_comes_back_after_the_peer_restarts(loop_kind: str) -> None:
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_links_to_shards_that_a_node_no_longer_has_are_given_up(loop_kind: str) -> None:
     async def main() -> None:

@@ -222,6 +222,7 @@ def test_abort_keeps_its_reason_and_reports_once() -> None:
     run("uvloop", main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_what_a_dead_process_had_sent_is_delivered_before_its_end(loop_kind: str) -> None:
     async def main() -> None:

@@ -180,6 +180,7 @@ def test_a_node_with_tls_gives_up_on_a_plaintext_port_and_says_why(
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_another_cluster_is_refused_by_its_id_and_by_its_names(
     loop_kind: str, authority: Authority
@@ -233,6 +234,7 @@ def test_strangers_in_the_middle_of_tls_are_counted_bounded_and_ended_at_the_dea
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_hellos_that_reach_the_peer_port_together_take_turns(
     loop_kind: str, authority: Authority

@@ -265,6 +265,7 @@ def test_a_plaintext_client_gets_an_explanation(loop_kind: str, authority: Autho
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_refused_client_that_has_sent_its_request_already_reads_why(
     loop_kind: str, authority: Authority, tmp_path: Path
@@ -305,6 +306,7 @@ def test_an_older_version_is_refused(loop_kind: str, authority: Authority) -> No
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_changed_byte_ends_the_connection_and_nothing_is_sent_after_it(
     loop_kind: str, authority: Authority

@@ -116,6 +116,7 @@ def test_only_idle_sessions_are_forgotten_and_a_few_at_a_time(
     assert send(sessions, 2, acknowledged_below=2, who=1) is BatchStatus.EXPIRED
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(-1, 6), st.integers(0, 7)), max_size=40))
 def test_no_order_of_arrivals_runs_a_batch_twice_or_out_of_turn(
     arrivals: list[tuple[int, int]],

@@ -55,6 +55,7 @@ def write(store: SegmentManager, *commands: Command) -> None:
         store.complete(job)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("commit", "incarnation"), [(1, 102), (2, 102), (3, 102), (4, 7), (5, 7)])
 def test_an_incarnation_that_only_uncommitted_entries_admit_is_refused(
     store: SegmentManager, commit: int, incarnation: int

@@ -108,6 +108,7 @@ def test_a_map_is_the_same_after_encoding_and_decoding(state: MapState) -> None:
     assert unpack_image(pack_image(oldest)) == oldest
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 @example(b"\xa1\x80")
 @example(b"\x81\x90\x01")
@@ -118,6 +119,7 @@ def test_random_bytes_are_refused_as_command_and_as_snapshot(data: bytes) -> Non
             decode(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "item",
     [

@@ -152,6 +152,7 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("toml", "complaint"),
     [

@@ -122,6 +122,7 @@ def with_a_backlog(level=FEED_UNREAD_LEVEL, maxlen=100):
     return bench, ask
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.usefixtures("short_default")
 @pytest.mark.parametrize(

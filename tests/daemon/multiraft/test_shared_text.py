@@ -7,6 +7,7 @@ import pytest
 from rafterd.multiraft.shared_text import SharedText
 
 
+@pytest.mark.slow
 def test_processes_see_and_change_the_same_text() -> None:
     text = SharedText()
     assert text.read() is None

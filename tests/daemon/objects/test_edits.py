@@ -258,6 +258,7 @@ def test_a_program_without_source_is_compared_by_its_bytecode():
     assert code(TILL) == code(TILL.replace("\n\n", "\n")) != code(TILL.replace("- FEE", "- 5"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_abrupt_closes")
 @with_nodes
 async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
@@ -273,6 +274,7 @@ async def test_an_edited_node_refuses_to_open_the_group(nodes, edited):
     assert await proxy(cls, group, timeout=30).current() == 198
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_abrupt_closes")
 @with_nodes
 async def test_an_edit_is_explained_and_harms_no_snapshot_once_the_log_is_compacted(nodes, edited):

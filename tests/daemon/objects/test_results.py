@@ -106,6 +106,7 @@ async def test_a_start_that_would_lose_a_call_refuses_until_the_state_is_saved(n
     assert await till(group).pay(100) == 99 + 95
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_refusal_has_a_token_that_accepts_the_changed_results(nodes):
     await till(await start(nodes, Till)).pay(100)

@@ -44,6 +44,7 @@ def test_a_change_that_may_be_lost_flushes_once(cause):
     assert client.pushed == [FORGET_ALL]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["gone", "silent", "deposed", "stalled", "damaged", "old table"])
 def test_without_a_leader_that_answers_caches_are_flushed_every_second(cause):
     bench = Bench()

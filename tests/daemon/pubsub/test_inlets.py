@@ -26,6 +26,7 @@ def test_messages_and_subscriptions_use_only_the_links_between_partners():
     assert sum(b"news" in item for *_, item in crossed) == 2 * len(clients)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_nothing_is_lost_or_reordered_while_an_inlet_is_down_and_when_it_returns(seed):
     world, client, inlet = World({1: 2, 2: 3}, seed), Listener(), (2, seed % 2)

@@ -198,6 +198,7 @@ def test_a_subscription_during_the_long_freeze_of_a_node_outlasts_its_thaw():
     assert not client.is_closed
 
 
+@pytest.mark.slow
 def test_without_nodes_a_publisher_is_answered_and_its_queue_is_bounded():
     bench = Bench()
     other = bench.subscribe(B, b"other")

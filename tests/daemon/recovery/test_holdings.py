@@ -28,6 +28,7 @@ def test_only_a_log_with_a_migration_has_to_be_replayed() -> None:
     assert may_have_migrated(salvaged(1, history()["1 copying"][1]), REAL_FILE_SYSTEM)
 
 
+@pytest.mark.slow
 def test_the_data_of_a_replayed_replica_is_freed_before_the_next_is_read() -> None:
     log = history()["1 copying"][1]
     with determined_by(World(1)):

@@ -43,6 +43,7 @@ def test_every_shard_listens_on_its_own_port_and_on_the_common_one(tmp_path: Pat
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seconds", "options"), [(90, [1, 90, 30, 3]), (2, [1, 2, 1, 3]), (0, [0])]
 )

@@ -112,6 +112,7 @@ def test_a_removed_replica_leaves_no_reference_cycles(config: Config) -> None:
         run(main())
 
 
+@pytest.mark.slow
 def test_a_returning_group_gets_a_new_replica_without_the_old_data(config: Config) -> None:
     async def main() -> None:
         async with shard_1(config, Placement(1, 9, [2, NEXT])) as running:

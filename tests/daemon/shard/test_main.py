@@ -154,6 +154,7 @@ def test_a_shard_says_that_it_serves_once_its_listeners_accept(start: StartShard
     assert shard.shared.get_group(1, GroupCounter.STATE) == GroupState.SERVING
 
 
+@pytest.mark.slow
 def test_the_heartbeat_goes_on_and_the_process_is_measured(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
@@ -330,6 +331,7 @@ def test_a_shard_that_is_stopped_while_it_opens_its_listeners_never_serves(
     assert shard.get(Counter.STATE) == ShardState.DRAINING
 
 
+@pytest.mark.slow
 def test_a_shard_exits_with_its_supervisor(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
@@ -350,6 +352,7 @@ def test_an_exception_in_a_callback_stops_the_shard_and_says_why(
     assert "in _fail" in log
 
 
+@pytest.mark.slow
 def test_an_error_of_the_system_in_a_tick_stops_the_shard(start: StartShard) -> None:
     """The loop survives those of sockets, but after a failed tick no other would follow."""
     shard = start(entry_point=run_out_of_resources)
@@ -360,6 +363,7 @@ def test_an_error_of_the_system_in_a_tick_stops_the_shard(start: StartShard) -> 
     assert shard.wait() == 1
 
 
+@pytest.mark.slow
 def test_a_busy_peer_port_is_reported_to_the_supervisor(start: StartShard, tmp_path: Path) -> None:
     config = make_config(tmp_path)
     with socket.create_server((config.peer.host, config.peer.port)):
@@ -370,6 +374,7 @@ def test_a_busy_peer_port_is_reported_to_the_supervisor(start: StartShard, tmp_p
         assert shard.wait() == 1
 
 
+@pytest.mark.slow
 def test_a_shard_that_could_not_start_does_not_serve_before_it_ends(
     start: StartShard, tmp_path: Path
 ) -> None:
@@ -382,6 +387,7 @@ def test_a_shard_that_could_not_start_does_not_serve_before_it_ends(
         assert shard.wait() == 1
 
 
+@pytest.mark.slow
 def test_a_busy_client_port_is_reported_to_the_supervisor(
     start: StartShard, tmp_path: Path
 ) -> None:

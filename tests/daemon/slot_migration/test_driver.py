@@ -7,6 +7,7 @@ from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 from tests.kv.data.state.kinds.kit import RULES, knowing_rules
 
 
+@pytest.mark.slow
 def test_a_target_at_maxmemory_aborts_the_migration_and_keeps_nothing(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         await shard.ask(*[f"SET {{b}}{number} {'v' * 30_000}" for number in range(60)])

@@ -45,6 +45,7 @@ def test_a_leader_with_an_outdated_map_cannot_revive_an_aborted_migration(tmp_pa
     on_shard(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_a_later_commit_does_not_make_an_aborted_migration_look_committed(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         aborted = shard.plan(UPPER, 1)
@@ -57,6 +58,7 @@ def test_a_later_commit_does_not_make_an_aborted_migration_look_committed(tmp_pa
     on_shard(tmp_path, test)
 
 
+@pytest.mark.slow
 def test_the_source_publishes_its_progress_until_the_migration_ends(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         migration, words = shard.plan(UPPER, 1), shard.shared.group_words(2)

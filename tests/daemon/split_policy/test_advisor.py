@@ -41,6 +41,7 @@ def test_a_new_leader_continues_the_backoff_after_aborted_migrations() -> None:
     assert len(world.run(15, b"GET", leader=2)) == 1
 
 
+@pytest.mark.slow
 def test_an_obstacle_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "rafter")
     assert World().run(20, b"RENAME", b"queue") == []

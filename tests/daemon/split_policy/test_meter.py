@@ -44,6 +44,7 @@ def test_the_rate_of_cross_group_commands_is_published_without_questions() -> No
         assert [*map(node.shared.total, counters)] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pipeline", "shards", "slots"),
     [

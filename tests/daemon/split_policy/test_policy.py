@@ -197,6 +197,7 @@ def test_aborted_migrations_are_retried_ever_more_rarely() -> None:
     assert len(model.run(30, OVERLOAD)) == 5
 
 
+@pytest.mark.slow
 def test_large_groups_split_and_merge_only_once_they_have_shrunk() -> None:
     model = Model(3, 4, merge_seconds=60)
     model.data_bytes = 10 * GIB

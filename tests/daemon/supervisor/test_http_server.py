@@ -203,6 +203,7 @@ def test_any_bytes_are_a_request_or_an_http_error(head: bytes) -> None:
         assert request.method in {"GET", "HEAD"}
 
 
+@pytest.mark.slow
 @given(target=st.text(st.characters(min_codepoint=33, max_codepoint=126), max_size=60))
 def test_any_target_is_a_request_or_an_http_error(target: str) -> None:
     request, status = parse_or_status(f"GET /{target} HTTP/1.1".encode())

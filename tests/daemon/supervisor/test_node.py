@@ -121,6 +121,7 @@ def test_a_start_warns_of_a_timeout_above_that_of_clients(tmp_path: Path) -> Non
     assert "client.request_timeout_seconds" not in errors
 
 
+@pytest.mark.slow
 def test_a_data_directory_may_be_reached_through_a_link(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir(mode=0o700)
     (tmp_path / "data").symlink_to(tmp_path / "elsewhere")
@@ -128,6 +129,7 @@ def test_a_data_directory_may_be_reached_through_a_link(tmp_path: Path) -> None:
     assert (tmp_path / "elsewhere/identity").exists()
 
 
+@pytest.mark.slow
 def test_a_directory_that_others_can_read_is_closed_to_them(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     os.chmod(tmp_path / "data", 0o755)

@@ -445,6 +445,7 @@ def test_sighup_reads_the_tls_files_again_here_and_in_the_shards(
         assert sum(line.endswith(" tls") for line in node.seen) == 2
 
 
+@pytest.mark.slow
 def test_a_tls_file_that_cannot_be_used_is_refused_at_the_start(
     tmp_path: Path, start_node: StartNode
 ) -> None:

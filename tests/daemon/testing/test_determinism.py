@@ -90,6 +90,7 @@ def test_no_process_code_runs_after_the_simulation_ends() -> None:
     assert inspect.getcoroutinestate(coroutine) == inspect.CORO_CLOSED
 
 
+@pytest.mark.slow
 def test_a_task_that_begins_during_the_end_stays_in_the_simulation() -> None:
     """Any other loop would keep the whole world alive."""
     tasks: list[asyncio.Task[None]] = []

@@ -68,6 +68,7 @@ def test_a_removal_is_undone_until_the_directory_is_synced() -> None:
     assert {after(files, mode) for mode in CrashMode} == {None}
 
 
+@pytest.mark.slow
 def test_a_rename_leaves_the_old_name_or_the_new_one() -> None:
     files = FakeFileSystem()
     created(files, "old")

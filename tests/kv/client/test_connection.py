@@ -171,6 +171,7 @@ def after(seconds: float) -> float:
     return time.monotonic() + seconds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 def test_requests_and_replies_of_many_records_pass_through_tls(
     tmp_path: Path, version: ssl.TLSVersion

@@ -81,6 +81,7 @@ def test_added_nodes_get_replicas_on_all_their_shards() -> None:
     assert all(max(row) <= 2 for row in by_shard(members, shards, 1))
 
 
+@pytest.mark.slow
 def test_spreading_over_shards_and_evening_loads_do_not_undo_each_other() -> None:
     for draw in map(random.Random, range(40)):
         shards = {node: draw.choice((1, 2, 3, 6, 6, 64)) for node in range(1, draw.randint(4, 9))}

@@ -119,6 +119,7 @@ def test_a_reply_is_the_same_wherever_it_is_suspended_and_paged(mark: str, proto
         assert b"".join(chunks) == encode(plain, protocol) * 2 + b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("mark", ["", MAP, SET, PAIRS])
 def test_pages_that_are_encoded_on_arrival_give_the_same_reply(mark: str, protocol: int) -> None:

@@ -172,6 +172,7 @@ def test_a_value_over_the_limit_is_refused_and_the_stream_goes_on(pieces: int) -
     assert accepted == [b"SET", b"a", b"x" * 50]
 
 
+@pytest.mark.slow
 def test_a_long_request_in_many_chunks_takes_linear_time() -> None:
     arguments = [b"MSET", *(b"%d" % number for number in range(40_000))]
     data = request(*arguments)

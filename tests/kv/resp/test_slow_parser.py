@@ -170,6 +170,7 @@ def test_a_long_argument_is_copied_once_and_its_buffer_is_freed() -> None:
     assert peak_bytes < 9 << 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [7, 4096])
 def test_the_parser_reports_a_bound_for_argument_lengths(step: int) -> None:
     many = b"$1\r\nx\r\n" * 5000

@@ -18,6 +18,7 @@ def server() -> Iterator[FakeServer]:
         yield running
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py_works(server: FakeServer, protocol: int) -> None:
     with redis.Redis(port=server.port, protocol=protocol, client_name="tester") as client:
@@ -72,6 +73,7 @@ def test_locks_and_scripts_of_redis_py_work(server: FakeServer) -> None:
             assert pipeline.execute() == [4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py_pipelines_work(server: FakeServer, protocol: int) -> None:
     with (
@@ -93,6 +95,7 @@ def test_redis_asyncio_works(server: FakeServer) -> None:
     assert sorted(asyncio.run(use())) == sorted(list(range(1, 11)) * 5)  # type: ignore[type-var]  # ints
 
 
+@pytest.mark.slow
 def test_redis_cluster_client_works(server: FakeServer) -> None:
     client = redis.RedisCluster(host="127.0.0.1", port=server.port)
     try:
@@ -119,6 +122,7 @@ def cli(server: FakeServer, *arguments: str, stdin: str = "") -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 def test_redis_cli_works(server: FakeServer) -> None:
     assert cli(server, "set", "a", "1") == "OK\n"
     assert cli(server, "-3", "get", "a") == "1\n"

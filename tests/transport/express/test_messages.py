@@ -86,6 +86,7 @@ def test_any_fields_are_a_message_or_an_error_of_the_peer(kind: int, fields: lis
     assert decode(encode(message)) == message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "items",
     [

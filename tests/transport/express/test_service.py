@@ -99,6 +99,7 @@ class SlowSink(MemorySink):
         return await super().begin(run)
 
 
+@pytest.mark.slow
 @every_loop
 def test_a_sender_that_times_out_finds_the_verified_part_on_retry(
     loop_kind: str,
@@ -308,6 +309,7 @@ def test_a_refusal_is_final_or_tried_again_by_its_code(loop_kind: str, code: str
     run(loop_kind, main())
 
 
+@pytest.mark.slow
 @every_loop
 @pytest.mark.parametrize("error", [SinkError("disk-full", "no space"), ValueError("a bug")])
 def test_a_failing_sink_ends_the_transfer_and_removes_the_part(

@@ -38,6 +38,7 @@ def test_an_impossible_rate_is_refused() -> None:
         Throttle(0, 0.0)
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 10**6),
     st.lists(st.tuples(st.integers(1, 10**6), st.floats(0, 5)), min_size=1, max_size=30),

@@ -200,6 +200,7 @@ def test_copies_that_wait_for_a_lock_are_measured_after_it() -> None:
     assert bench.machine.used_bytes <= bench.limit_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_prepared", [False, True])
 def test_a_transaction_keeps_its_memory_until_it_ends(is_prepared: bool) -> None:
     bench = Limited()

@@ -41,6 +41,7 @@ def test_queued_scripts_and_commands_see_each_other_and_share_an_entry() -> None
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_an_evaluation_cannot_begin_during_another_or_without_a_script() -> None:
     bench = ScriptBench()
     with pytest.raises(AssertionError, match="without a script"):
@@ -84,6 +85,7 @@ def test_duplicates_and_gaps_never_reach_the_overlay(command: str | list[bytes])
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_a_script_that_is_resent_during_its_evaluation_runs_once() -> None:
     bench = evaluating(SLOW_COUNT)
     bench.send("next", COUNT, origin=B)
@@ -131,6 +133,7 @@ def test_large_effects_are_proposed_in_pieces_before_any_later_write() -> None:
     bench.check_follower()
 
 
+@pytest.mark.slow
 def test_a_key_does_not_expire_between_evaluation_and_commit() -> None:
     bench = ScriptBench()
     bench.write("SET k 5 PX 50")
@@ -165,6 +168,7 @@ def test_kill_stops_only_a_long_script_of_its_kind_and_undoes_its_writes() -> No
     assert answers == {"early": 0, "other": 0, "kill": 1, "next": 1}
 
 
+@pytest.mark.slow
 def test_a_long_script_and_the_requests_behind_it_get_keepalives_until_it_ends() -> None:
     bench = evaluating(SLOW_COUNT)
     bench.send("read", "GET k", sequence=0)

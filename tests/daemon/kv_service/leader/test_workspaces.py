@@ -73,6 +73,7 @@ def test_a_call_waits_for_pending_writes_to_its_keys(keys: list[bytes], is_propo
     assert bench.settle() == {"write": OK, "call": 6}
 
 
+@pytest.mark.slow
 def test_a_call_waits_for_a_running_script_and_gets_keepalives() -> None:
     bench = ScriptBench()
     source = "redis.call('SET', 'k', 5) for _ = 1, 5000 do redis.call('GET', 'other') end"

@@ -11,6 +11,7 @@ from tests.daemon.lock_bench import LockBench
 from tests.daemon.router_bench import TIMEOUT_SECONDS, RouterBench, Sent, leading, only
 
 
+@pytest.mark.slow
 def test_others_in_the_same_batch_go_on_while_a_connection_waits_in_order() -> None:
     bench, own = LockBench(), FakeConnection()
     bench.lock(7, "k")
@@ -45,6 +46,7 @@ def test_commands_wait_beyond_the_timeout_for_a_lock_whose_lease_is_renewed() ->
     assert bench.results(write) == [11, "+OK"]
 
 
+@pytest.mark.slow
 def test_a_lock_in_doubt_is_named_as_the_cause_and_nothing_is_executed() -> None:
     bench = LockBench()
     bench.lock_in_doubt(7, "k")

@@ -127,6 +127,7 @@ def test_writes_that_waited_for_a_handover_share_a_batch_and_wait_for_their_new_
     assert [slot.replies[0].split()[0] for slot in slots] == ["-TIMEOUT"] * 3
 
 
+@pytest.mark.slow
 def test_a_script_that_waited_for_a_handover_takes_no_locks(tmp_path: Path) -> None:
     async def test(shard: Shard) -> None:
         await shard.move(UPPER, 2)

@@ -18,6 +18,7 @@ def path():
         yield Path(directory) / "socket"
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_many_calls_at_once_share_few_connections(nodes, path, monkeypatch):
     monkeypatch.setattr(socket_server, "CONNECTIONS_MAX", 40)

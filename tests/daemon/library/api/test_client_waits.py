@@ -86,6 +86,7 @@ async def test_waits_that_the_node_refuses_poll(nodes, path, monkeypatch, name, 
         assert await waits == [1] * 20
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_more_waiting_threads_than_connections_leave_room_for_a_call(
     nodes, path, monkeypatch

@@ -28,6 +28,7 @@ from tests.daemon.multiraft.machines import Counter, Ledger
 from tests.support.waiting import until
 
 
+@pytest.mark.slow
 def test_without_a_majority_the_error_states_the_outcome(tmp_path: Path) -> None:
     async def main() -> None:
         async with Node(configs(tmp_path, 3)[1]) as node:
@@ -77,6 +78,7 @@ def test_a_stale_read_never_sees_a_partly_restored_snapshot(tmp_path: Path) -> N
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_an_exported_state_can_start_a_new_group(tmp_path: Path) -> None:
     def make() -> Counter:
         counter = Counter()
@@ -201,6 +203,7 @@ class ClosedLate:
         raise OSError("as planned")
 
 
+@pytest.mark.slow
 def test_a_failed_snapshot_affects_nothing_else(
     tmp_path: Path,
 ) -> None:

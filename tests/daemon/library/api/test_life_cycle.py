@@ -60,6 +60,7 @@ async def three_of_four(nodes):
     return groups
 
 
+@pytest.mark.slow
 @with_nodes
 async def test_the_handles_of_a_deleted_group_never_reach_the_next(nodes):
     node = await nodes.start(1, [1], socket=nodes.path / "s")

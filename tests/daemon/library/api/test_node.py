@@ -33,6 +33,7 @@ def test_commands_of_all_nodes_are_applied_once_by_all(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_closed_node_holds_no_descriptor(tmp_path: Path) -> None:
     async def main() -> None:
         config, nodes, opened = configs(tmp_path, 1)[1], [], []
@@ -46,6 +47,7 @@ def test_a_closed_node_holds_no_descriptor(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_restarted_node_resumes_from_its_snapshot_and_log(tmp_path: Path) -> None:
     async def main() -> None:
         config = configs(tmp_path, 1)[1]

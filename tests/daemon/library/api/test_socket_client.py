@@ -68,6 +68,7 @@ def test_a_client_says_what_to_do_about_a_node_of_0_6_0(client, monkeypatch):
         client.group(1).propose(b"1")
 
 
+@pytest.mark.slow
 def test_a_client_has_the_interface_and_errors_of_a_sync_group(node, client, path):
     assert path.stat().st_mode & 0o777 == 0o600
     assert {name for name in dir(SyncGroup) if name[0] != "_"} <= {*dir(ClientGroup)}
@@ -87,6 +88,7 @@ def test_a_client_has_the_interface_and_errors_of_a_sync_group(node, client, pat
         client.group(2).propose(b"1", timeout=0.05)
 
 
+@pytest.mark.slow
 def test_a_call_waits_for_a_restarting_node(node, client):
     group = client.group(1)
     assert group.read("value") == 1
@@ -100,6 +102,7 @@ def test_a_call_waits_for_a_restarting_node(node, client):
     assert waiting.result() == 2
 
 
+@pytest.mark.slow
 def test_one_client_at_a_time_runs_the_task_of_the_leader(client):
     group, lock = client.group(1), threading.Lock()
 
@@ -127,6 +130,7 @@ def test_bad_requests_and_surplus_connections_are_refused(client, path, monkeypa
     assert client.group(1).read("value") == 1
 
 
+@pytest.mark.slow
 def test_a_second_node_does_not_take_over_the_socket(client, path, tmp_path):
     config = dataclasses.replace(configs(tmp_path / "other", 1)[1], socket=path)
     with pytest.raises(OSError, match="cannot listen on the socket"):

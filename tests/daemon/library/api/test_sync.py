@@ -14,6 +14,7 @@ from tests.daemon.library.api.kit import configs
 from tests.daemon.multiraft.machines import Counter
 
 
+@pytest.mark.slow
 def test_commands_of_many_threads_are_applied_once_and_survive_a_restart(tmp_path: Path) -> None:
     node = SyncNode(configs(tmp_path, 1)[1])
     with ThreadPoolExecutor(8) as pool, node:

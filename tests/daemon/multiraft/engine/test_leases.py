@@ -112,6 +112,7 @@ def test_a_pause_is_noticed_even_after_later_ticks() -> None:
     assert host.guard.has_missed_ticks()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("heartbeat", range(1, 30))
 def test_the_shortest_timeout_is_the_first_whose_leases_last_between_heartbeats(
     heartbeat: int,

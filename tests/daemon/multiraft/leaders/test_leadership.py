@@ -105,6 +105,7 @@ def test_a_node_that_stops_prefers_a_follower_without_a_handicap(tmp_path: Path)
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_new", [False, True])
 def test_a_leader_with_a_handicap_stays_until_a_follower_has_a_lower_one(
     tmp_path: Path, is_new: bool
@@ -130,6 +131,7 @@ def test_a_leader_with_a_handicap_stays_until_a_follower_has_a_lower_one(
     run(main())
 
 
+@pytest.mark.slow
 def test_a_node_that_still_applies_its_log_is_unwilling_to_lead(tmp_path: Path) -> None:
     """Commands would wait for it. Other nodes know its log, not its applied index."""
 

@@ -150,6 +150,7 @@ def test_a_long_result_is_sent_in_pages_and_yields_between_them() -> None:
     assert [name for name, _ in bench.answers][-2:] == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_a_long_result_between_writes_is_a_point_in_time_view() -> None:
     bench = _with_long_list()
     commands = ["RPUSH l new", "LRANGE l 0 -1", "LPOP l 9990", "LRANGE l 0 -1", "DEL l"]

@@ -1,6 +1,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+import pytest
+
 from rafter_core.sessions.batch import Batch
 from rafter_transport.payload import Channel
 from rafterd.multiraft.routing.reply_sender import NO_SPACE, WAITING_MAX, ReplySender
@@ -116,6 +118,7 @@ def test_answers_that_wait_for_a_link_that_broke_are_forgotten() -> None:
     assert links.posted == []
 
 
+@pytest.mark.slow
 def test_answers_that_wait_are_bounded() -> None:
     links = Links()
     answers = reply_sender(links)

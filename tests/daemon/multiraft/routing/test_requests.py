@@ -123,6 +123,7 @@ def test_an_answer_without_results_carries_what_is_known_of_the_leader() -> None
     assert reply == Reply(17, 2, ReplyStatus.NOT_LEADER, 0, [], True, 3, 8)
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([each for each in ReplyStatus if each < ReplyStatus.BLOCKED]),
     st.lists(st.none() | st.binary() | st.integers(-9, 9) | st.just("+OK"), max_size=5),

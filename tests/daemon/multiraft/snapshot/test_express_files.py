@@ -132,6 +132,7 @@ def forged(name: bytes) -> bytes:
     return header + struct.pack("<Q", checksum) + body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [b"../../escaped", b"/tmp/escaped", b"..", b"a/b", b"manifest", b".hidden", b"a\x00b",

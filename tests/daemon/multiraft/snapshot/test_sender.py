@@ -223,6 +223,7 @@ def test_nothing_is_sent_until_there_is_a_valid_snapshot(tmp_path: Path) -> None
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ending", "is_paused"),
     [

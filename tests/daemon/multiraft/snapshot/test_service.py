@@ -396,6 +396,7 @@ def move(source: Path, target: Path) -> None:
     source.rename(target)
 
 
+@pytest.mark.slow
 def test_an_abandoned_partial_snapshot_expires(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -459,6 +459,7 @@ def break_machine(bench: SnapshotBench, is_on: bool) -> None:
     bench.machines[1].error = ValueError("a bug") if is_on else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fail", [fill_disk, fail_syncs, break_machine])
 def test_a_failure_costs_this_snapshot_and_another_try_follows_later(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, fail: Callable[[SnapshotBench, bool], None]
@@ -612,6 +613,7 @@ def test_nothing_is_taken_while_a_snapshot_is_being_installed(tmp_path: Path) ->
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retained", [1, 2])
 def test_a_snapshot_received_meanwhile_causes_no_compaction_or_removal(
     tmp_path: Path, retained: int

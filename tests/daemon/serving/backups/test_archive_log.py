@@ -53,6 +53,7 @@ async def leading(directory: Path, **settings: object) -> AsyncIterator[Shard]:
         assert not running.fatal
 
 
+@pytest.mark.slow
 def test_the_log_stays_until_it_is_archived_also_over_a_restart(tmp_path: Path) -> None:
     async def main() -> None:
         async with leading(tmp_path) as shard:
@@ -73,6 +74,7 @@ def test_the_log_stays_until_it_is_archived_also_over_a_restart(tmp_path: Path) 
     run(main())
 
 
+@pytest.mark.slow
 def test_past_the_bound_only_the_archive_that_is_furthest_behind_loses_its_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -174,6 +174,7 @@ def test_a_failed_index_keeps_only_the_last_node_with_it_from_stopping(
     assert [n for n in (1, 2, 3) if 1 not in groups_that_need(n, status, status)] == stoppable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("states", "is_allowed"),
     [

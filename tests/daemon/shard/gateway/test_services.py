@@ -78,6 +78,7 @@ def test_a_second_gateway_cannot_share_the_port_of_the_first(tmp_path: Path) -> 
     run(main())
 
 
+@pytest.mark.slow
 def test_discovery_names_only_the_gateway(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
@@ -161,6 +162,7 @@ def test_a_gateway_takes_the_password_and_settings_in_the_files_of_a_node(tmp_pa
     run(main())
 
 
+@pytest.mark.slow
 def test_users_and_settings_apply_at_all_gateways_once_they_are_acknowledged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -184,6 +186,7 @@ def test_users_and_settings_apply_at_all_gateways_once_they_are_acknowledged(
     run(main())
 
 
+@pytest.mark.slow
 def test_a_gateway_sets_and_resets_every_parameter_that_a_node_accepts(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:
@@ -288,6 +291,7 @@ def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(
     run(main())
 
 
+@pytest.mark.slow
 def test_messages_and_queries_pass_from_one_gateway_to_another(tmp_path: Path) -> None:
     async def main() -> None:
         async with bench_of(tmp_path) as bench:

@@ -35,6 +35,7 @@ def test_distances_are_those_along_the_surface() -> None:
         assert math.isclose(distance(Place(7, -45), Place(7, 45), functions), quarter)
 
 
+@pytest.mark.slow
 @given(PLACES, PLACES, LENGTHS, LENGTHS)
 def test_reads_and_writes_agree_on_what_is_inside(
     center: Place, place: Place, width: float, height: float

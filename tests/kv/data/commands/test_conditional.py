@@ -52,6 +52,7 @@ def test_the_old_value_is_returned_whether_the_condition_is_met_or_not(group: Gr
     assert group.run("TTL", "k") == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "answer"),
     [

@@ -66,6 +66,7 @@ def test_keys_move_in_both_directions(pair: Pair, key: bytes) -> None:
     assert pair.ours([b"DUMP", b"from us"]) == ours
 
 
+@pytest.mark.slow
 def test_a_string_that_is_too_long_when_decompressed_is_refused(pair: Pair) -> None:
     pair.clear()
     for size in (LEVEL_3_VALUE_BYTES_MAX, LEVEL_3_VALUE_BYTES_MAX + 1):

@@ -99,6 +99,7 @@ def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected
     assert results_of(write, read)[-1] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [b"BY w*", b"BY w* ALPHA", b"GET w*", b"GET *" + b"x" * 140_000],

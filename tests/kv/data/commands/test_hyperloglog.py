@@ -65,6 +65,7 @@ def test_impossible_register_values_are_counted_as_in_redis(pair: Pair, register
     pair.run([[b"SET", b"a", value], [b"PFCOUNT", b"a"], [b"PFCOUNT", b"a", b"none"]])
 
 
+@pytest.mark.slow
 def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
     keyspace = KeySpace()
     elements = [b"%d" % number for number in range(1200)]

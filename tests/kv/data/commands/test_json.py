@@ -100,6 +100,7 @@ def test_a_read_has_the_reply_of_redis(documents: Documents, line: str) -> None:
     assert documents.run(f"JSON.{line}") == READS[line]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", WRITES)
 def test_a_write_changes_its_matches_and_keeps_the_deadline(documents, line: str) -> None:
     reply, old, new = WRITES[line]
@@ -242,6 +243,7 @@ def test_a_large_reply_travels_in_small_pages(line: str) -> None:
     assert encode(received, 3) == encode(result.whole(), 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "error"), [(600_000, TOO_LARGE), (1_100_000, "selects more")])
 def test_an_oversized_set_of_all_elements_visits_none(count: int, error: str) -> None:
     documents = Documents(b'{"a":[%b0]}' % (b"0," * count))

@@ -39,6 +39,7 @@ def test_an_empty_stream_is_no_string(pair: Pair) -> None:
     pair.run([[b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM"], [b"LCS", b"s", b"s"]])
 
 
+@pytest.mark.slow
 def test_rows_of_several_words_carry_as_in_redis(pair: Pair) -> None:
     random = Random(0)
     for length in (61, 62, 63, 123, 124, 125, 300):

@@ -96,6 +96,7 @@ INVALID = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", INVALID)
 def test_an_invalid_value_leaves_its_key_alone(name: str) -> None:
     keyspace = KeySpace()

@@ -106,6 +106,7 @@ def test_a_chunked_string_behaves_like_a_contiguous_one(line: str) -> None:
     assert image(divided) == image(whole)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["COPY k to", "RENAME k to"])
 def test_a_change_of_a_string_in_blocks_reaches_neither_its_copy_nor_an_image(line: str) -> None:
     _, replica = one_piece_and_blocks()

@@ -24,6 +24,7 @@ def lazy_reply(group: Group, line: str) -> PagedArray:
     return reply
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", ["XPENDING s g - + 9000", f"XINFO|STREAM STREAM s FULL COUNT {COUNT}"]
 )

@@ -40,6 +40,7 @@ def test_set_with_a_deadline_in_the_past_changes_also_an_absent_key() -> None:
     assert not watched.are_unchanged(databases, [b"0", b"k", token], 5000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "result"),
     [

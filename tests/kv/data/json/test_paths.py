@@ -135,6 +135,7 @@ def test_paths_select_what_a_library_for_rfc_9535_selects(seed: int) -> None:
     assert matched > 100
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize("seed", range(scaled(1, 50)))
 def test_recalling_values_changes_no_match_step_or_error(

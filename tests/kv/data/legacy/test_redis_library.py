@@ -1,5 +1,7 @@
 """What `redis` does that depends on the server. The rest: test_against_redis.py."""
 
+import pytest
+
 from rafter_kv.data.state.event_sink import EventSink
 from tests.kv.data.lua_runtime.kit import Group
 
@@ -31,6 +33,7 @@ def test_numbers_are_arguments_in_the_digits_of_redis_7_2() -> None:
     assert found == [b"0.1", b"1000000000000000", b"100000000000000000", b"3", b"-2.5", b"1e+300"]
 
 
+@pytest.mark.slow
 def test_values_of_a_script_have_the_limit_of_all_values() -> None:
     group = Group()
     script = "return redis.pcall('set','a',string.rep('x',17000000))"

@@ -36,6 +36,7 @@ def test_all_replicas_return_the_same_error(script: str, text: str) -> None:
     assert group.eval("return redis.call('incr', 'n')") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.interpreted
 @pytest.mark.parametrize("command", ["'rpush', 'l', s", "'set', i, s", "'setrange', i, 1e5, 'x'"])
 def test_endless_writes_are_ended(command: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,6 +20,7 @@ def test_logged_scripts_see_nothing_of_later_redis_versions(group: Group) -> Non
     assert "Invalid stream ID" in str(group.eval("return redis.pcall('XREAD','STREAMS','s','+')"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ABSENT_GLOBALS)
 def test_scripts_cannot_escape_the_sandbox(group: Group, name: str) -> None:
     expected = f"Script attempted to access nonexistent global variable '{name}'"

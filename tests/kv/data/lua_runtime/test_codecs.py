@@ -54,6 +54,7 @@ def test_json_decodes_the_same_on_both_paths(text: bytes) -> None:
     assert run(script.format("cjson"), text) == run(script.format("cjson.new()"), text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [

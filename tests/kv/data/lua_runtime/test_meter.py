@@ -29,6 +29,7 @@ def test_work_without_end_ticks(script: str) -> None:
         run(script, calls=Calls(ticks_max=5))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body", ["for i = 1, 2000 do x = a < b end", "x = a < b " * 2000], ids=["loop", "line"]
 )

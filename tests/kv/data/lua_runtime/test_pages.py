@@ -35,6 +35,7 @@ def tree(draw: random.Random, leaves: list[Any], has_maps: bool, depth: int = 0)
     return values
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_a_result_passes_through_a_script_unchanged(seed: int) -> None:
     result = tree(random.Random(seed), [b"", b"text", -7, None, b"x" * 3000, "+OK"], False)
@@ -85,6 +86,7 @@ def test_packing_gives_the_bytes_that_the_lua_implementation_gives(seed: int) ->
     assert run(script, text) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [
@@ -110,6 +112,7 @@ def test_a_large_table_is_packed_within_the_limit_on_memory() -> None:
     assert run(script) == 2_400_005
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("heap", ["", "local ballast = ('x'):rep(4e6)"])
 @pytest.mark.parametrize(
     ("value", "result"),

@@ -14,12 +14,14 @@ def test_a_resp3_result_passes_through_a_script_unchanged(result: Result) -> Non
     assert run("redis.setresp(3) return redis.call('x')", calls=Calls(lambda _: result)) == result
 
 
+@pytest.mark.slow
 def test_a_long_result_is_converted_with_ticks() -> None:
     calls = Calls(lambda _: [b"%d" % number for number in range(50_000)])
     assert run("return redis.call('x')[50000]", calls=calls) == b"49999"
     assert calls.ticks >= 50
 
 
+@pytest.mark.slow
 def test_a_result_that_does_not_fit_stops_the_script() -> None:
     calls = Calls(lambda _: [bytes([number]) * (10 << 20) for number in range(11)])
     with pytest.raises(ScriptStopped, match="memory"):

@@ -486,6 +486,7 @@ def test_an_entry_of_a_newer_version_is_refused_in_slices_as_well() -> None:
         list(KeyValueMachine().update_incrementally(Update(1, damaged)))
 
 
+@pytest.mark.slow
 def test_collections_are_the_same_after_an_image_that_was_made_while_they_changed() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, *(b"HSET large f%d 1" % number for number in range(3000)))

@@ -3,6 +3,8 @@
 from itertools import product
 from typing import Any
 
+import pytest
+
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import finish
 from rafter_core.state_machine import Update
@@ -43,6 +45,7 @@ def test_arrays_beyond_the_limit_are_dropped_but_not_counts_and_pops() -> None:
     assert dropped(lines) == [4, 5, 6]
 
 
+@pytest.mark.slow
 def test_reads_that_only_the_leader_evaluates_do_not_count() -> None:
     lines = [b"SET k " + MEBIBYTE, *[b"GET k", b"RAFTER.TRANSACTION 1", b"GET k"] * 258]
     assert dropped(lines, [at for at in range(len(lines)) if at % 3 != 1]) == [514, 516]

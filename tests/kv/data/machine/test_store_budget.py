@@ -15,6 +15,7 @@ def repeated(lines: bytes, count: int) -> list[bytes]:
     return [line for at in range(count) for line in lines.replace(b"#", b"%d" % at).split(b";")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -30,6 +31,7 @@ def test_the_store_that_crosses_the_limit_is_the_last(lines: bytes) -> None:
     assert results.index(TOO_MUCH_STORED) == len(results) - 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line", [b"SINTERSTORE d s s", b"SDIFFSTORE d s small", b"ZRANGESTORE d z 0 0"]
 )
@@ -40,6 +42,7 @@ def test_beyond_the_limit_only_small_sources_are_stored(line: bytes) -> None:
     assert results[-4:] == [TOO_MUCH_STORED, 0, 1, [b"a"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rest", [b"d", b"d#;DEL d#", b"d#;RENAME d# final"])
 def test_results_that_are_replaced_or_deleted_do_not_add_up(rest: bytes) -> None:
     assert TOO_MUCH_STORED not in results_of(*SOURCES, *repeated(STORE + rest, 4))

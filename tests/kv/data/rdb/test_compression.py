@@ -24,6 +24,7 @@ def test_a_wrong_uncompressed_size_is_refused(size: int) -> None:
         decompress(lzf.compress(TEXT), size)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=50), st.integers(0, 5000))
 def test_any_bytes_become_data_of_that_size_or_are_refused(data: bytes, size: int) -> None:
     with contextlib.suppress(RdbError):

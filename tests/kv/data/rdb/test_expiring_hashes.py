@@ -16,6 +16,7 @@ LATER = 4_000_000_000_000
 HASH = HashData({b"a": b"1", b"b": b"2", b"c": b"3"}, {b"b": LATER + 7, b"c": LATER})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("packed", ["0", "128"])
 @pytest.mark.parametrize("server", CURRENT_SERVERS)
 def test_deadlines_travel_both_ways(server: str, packed: str, tmp_path: Path) -> None:

@@ -85,6 +85,7 @@ def restored_bytes(payload: bytes) -> int:
     return keyspace.used_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "member_bytes"), [(5, 4000), (600, 40)])
 def test_every_encoding_is_measured_in_full_and_bounded_at_a_glance(
     count: int, member_bytes: int

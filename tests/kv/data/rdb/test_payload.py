@@ -122,6 +122,7 @@ def test_an_altered_payload_is_refused_whether_or_not_its_checksum_is_right(
         load(sealed(bytes(payload[:-10])))
 
 
+@pytest.mark.slow
 @given(st.sampled_from(ValueType), st.binary(max_size=200))
 def test_any_bytes_after_any_type_are_read_or_refused(kind: ValueType, body: bytes) -> None:
     with contextlib.suppress(RdbError):

@@ -41,6 +41,7 @@ OLD: dict[ValueType, tuple[bytes, Value]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OLD, ids=str)
 def test_forms_that_only_old_servers_write_are_read_as_redis_reads_them(
     kind: ValueType, tmp_path: Path

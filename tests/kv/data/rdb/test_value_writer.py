@@ -20,6 +20,7 @@ from rafter_kv.data.types.registry import write_value
 ENTRY = StreamEntry((1, 0), [b"a", b"b"])
 
 
+@pytest.mark.slow
 @given(st.integers(0, 64).flatmap(lambda bits: st.integers(0, (1 << bits) - 1)))
 def test_lengths_round_trip(length: int) -> None:
     source = Source(write_length(length))

@@ -53,6 +53,7 @@ def test_a_build_waits_for_eviction_but_not_for_ever() -> None:
     assert store.ask(COUNTING).startswith("-OOM")
 
 
+@pytest.mark.slow
 def test_an_altered_index_needs_no_room_beside_the_former() -> None:
     store, shard = with_room(ALL_BYTES * 3 // 2)
     store.write("FT.ALTER i SCHEMA ADD t TAG")
@@ -81,6 +82,7 @@ def test_an_exception_costs_only_its_index(error: type[Exception], code: str) ->
     assert store.keys("*") == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_an_eviction_frees_what_was_wanted_from_keys_and_index_together() -> None:
     store, shard = with_room(2 * ALL_BYTES)
     store.groups[0].run(*[f"SET k{at} v" for at in range(COUNT)])  # or it is indexed at once anyway

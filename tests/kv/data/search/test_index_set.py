@@ -21,6 +21,7 @@ def three() -> Store:
     return store
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "found"),
     [
@@ -138,6 +139,7 @@ def test_a_search_is_refused_until_the_background_job_has_built_the_index() -> N
     assert store.ask("FT.SEARCH i * LIMIT 0 0") == [count]
 
 
+@pytest.mark.slow
 def test_an_index_that_precedes_a_bulk_load_is_never_being_built() -> None:
     store, count = filled(3), SCANNED_INLINE_MAX + 100
     store.write("FT.CREATE i PREFIX 1 d SCHEMA t TAG")
@@ -164,6 +166,7 @@ def test_writes_cannot_outrun_the_indexing() -> None:
     assert len(follower.stale) == STALE_MAX
 
 
+@pytest.mark.slow
 def test_an_index_that_never_catches_up_forgets_the_words_of_replaced_documents() -> None:
     store = indexed("t TEXT")
     store.groups[0].run(*[f"HSET k{number} other x" for number in range(STALE_MAX)])

@@ -88,6 +88,7 @@ def test_the_last_portion_may_be_asked_for_again() -> None:
     assert ask(store, b"RESUME", name) == result
 
 
+@pytest.mark.slow
 def test_a_search_that_only_waited_for_indexing_is_tried_again() -> None:
     store, _ = slow_store(SLOW)
     store.groups[0].run(*[f"JSON.SET d{at} $.n 1" for at in range(COUNT)])

@@ -23,6 +23,7 @@ def test_many_indexes_cost_about_as_much_as_one_of_the_same_documents() -> None:
     assert store.ask("FT.SEARCH i7: * LIMIT 0 0") == [10]
 
 
+@pytest.mark.slow
 def test_an_index_that_joins_a_walk_gets_all_keys() -> None:
     store = filled()
     keyspace = store.groups[0].machine.databases.first
@@ -34,6 +35,7 @@ def test_an_index_that_joins_a_walk_gets_all_keys() -> None:
     assert [store.ask(f"FT.SEARCH {name} * LIMIT 0 0") for name in "cab"] == [[500]] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_dropped", [False, True])
 def test_the_keys_of_a_waiting_build_count_as_memory_until_it_ends(is_dropped: bool) -> None:
     store = filled()

@@ -82,6 +82,7 @@ def test_a_copy_does_not_go_on_after_its_database_was_flushed_or_swapped(command
     assert move.target.stored() == {}
 
 
+@pytest.mark.slow
 def test_a_chunk_after_a_missing_one_is_refused() -> None:
     assert copied().target.migrate(COPY, 7, 0, b"") == commands.DISTURBED
 

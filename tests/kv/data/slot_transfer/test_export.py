@@ -63,6 +63,7 @@ def test_a_collection_may_change_while_its_parts_are_sent() -> None:
     move.finish()
 
 
+@pytest.mark.slow
 def test_a_key_whose_deadline_was_extended_does_not_expire_at_the_target() -> None:
     move = Move()
     move.source.run([b"RPUSH", b"q", *MEMBERS], "SET k v")
@@ -103,6 +104,7 @@ def test_a_string_arrives_as_it_is_although_the_leaders_have_different_limits(
     assert move.target.run("STRLEN b") == ((64 << 20) + 1 if source_bytes else 1_000_001)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_followed", [False, True])
 def test_a_stream_arrives_with_its_producers_and_released_entries(is_followed: bool) -> None:
     move = Move()

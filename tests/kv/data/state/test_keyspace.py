@@ -81,6 +81,7 @@ def test_the_bucket_of_a_key_is_the_same_at_every_replica() -> None:
     assert BUCKET_COUNT == 1024
 
 
+@pytest.mark.slow
 def test_a_released_keyspace_drops_its_frozen_keys_and_stays_readable() -> None:
     keyspace = filled(3000)
     keyspace.set_deadline(b"key:0", 50)
@@ -152,6 +153,7 @@ def packed_count(keyspace: KeySpace) -> int:
     return sum(isinstance(value, PackedCollection) for value in values)
 
 
+@pytest.mark.slow
 def test_collections_that_are_used_once_are_packed_soon_and_unpacked_when_they_are_used() -> None:
     keyspace = KeySpace()
     keyspace.live_bytes_max = 64 << 10

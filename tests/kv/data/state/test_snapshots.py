@@ -130,6 +130,7 @@ def test_a_large_value_has_a_frame_like_any_other(size: int, deadline_ms: int | 
     assert image(keyspace, Sessions()) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("piece_bytes", [1000, CHUNK_BYTES - 1, CHUNK_BYTES, 1 << 30])
 @pytest.mark.parametrize(
     "items",

@@ -53,6 +53,7 @@ def test_clients_can_send_values_as_long_as_the_setting_allows() -> None:
         assert client.run("STRLEN k") == 17 << 20
 
 
+@pytest.mark.slow
 def test_a_script_adds_no_stream_entry_that_a_restore_could_not_send() -> None:
     script = (
         b"local v = ('x'):rep(2^22) local t = {} for i = 1, 18 do t[i] = v end "

@@ -58,6 +58,7 @@ def test_a_small_demand_rarely_takes_a_large_key() -> None:
     assert 1 <= sum(len(chosen(cache, 1000).keys) for _ in range(50)) <= 12
 
 
+@pytest.mark.slow
 def test_keys_that_a_migration_hides_are_not_chosen() -> None:
     move = Move(HALF)
     cache = move.source = Cache("allkeys-lru")

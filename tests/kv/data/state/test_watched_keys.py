@@ -1,3 +1,5 @@
+import pytest
+
 from rafter_kv.data.commands.hashes import hset
 from rafter_kv.data.commands.rename import copy
 from rafter_kv.data.state import watched_keys
@@ -79,6 +81,7 @@ def test_tokens_of_another_replica_count_as_changed() -> None:
     assert not other.are_unchanged(of_other, watched, 0)
 
 
+@pytest.mark.slow
 def test_beyond_the_bound_the_first_key_counts_as_changed() -> None:
     databases, keys = Databases(), WatchedKeys(1)
     names = [b"%d" % number for number in range(watched_keys.WATCHED_MAX + 1)]

@@ -322,6 +322,7 @@ def test_a_value_migrates_with_the_writes_that_it_gets_meanwhile(sample: Sample)
     assert sample.content_in(move.target) == content
 
 
+@pytest.mark.slow
 def test_a_backup_is_counted_checked_and_restored(sample: Sample) -> None:
     group, counts = sample.fill(), SnapshotCounts()
     backup, content = backup_of(group.follower), sample.content_in(group)
@@ -350,6 +351,7 @@ def test_an_exported_file_is_imported(sample: Sample) -> None:
     assert digest(imported.machine) == digest(group.machine)
 
 
+@pytest.mark.slow
 def test_restore_reverses_dump_within_the_memory_that_the_leader_expects(sample: Sample) -> None:
     group = sample.fill()
     payload = group.run("DUMP k")

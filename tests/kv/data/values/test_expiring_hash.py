@@ -87,6 +87,7 @@ def test_a_draft_behaves_like_a_fork_and_leaves_its_source_alone() -> None:
     assert [*fields.image_parts()] == image
 
 
+@pytest.mark.slow
 def test_a_draft_keeps_the_fields_that_expire_in_its_source() -> None:
     fields = filled(2500)
     for now_ms in (100, 200):

@@ -11,6 +11,7 @@ def filled(count: int, size_bytes: int = 5) -> HashValue:
     return fields
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 1), (3000, 10), (20, 100_000)])
 def test_a_hash_round_trips_through_snapshot_parts(count: int, size_bytes: int) -> None:
     fields = filled(count, size_bytes)

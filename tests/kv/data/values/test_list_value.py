@@ -205,6 +205,7 @@ def test_pushes_and_pops_in_turns_do_not_split_and_join_each_time() -> None:
             assert len(elements.allocations()) == count
 
 
+@pytest.mark.slow
 def test_chunks_are_merged_after_most_elements_are_removed() -> None:
     elements = filled(0)
     for number in range(100 * CHUNK_MEMBERS):

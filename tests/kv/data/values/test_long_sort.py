@@ -84,6 +84,7 @@ def test_slow_comparisons_are_spread_over_many_slices() -> None:
     assert len([*selection.ordered()]) >= 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("different", [1, 3, 1009, COUNT])
 def test_indexes_are_ordered_by_their_keys_and_equal_ones_keep_their_order(different: int) -> None:
     keys = [float(at * 7919 % different) for at in range(COUNT // 2)]

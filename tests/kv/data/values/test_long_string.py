@@ -14,6 +14,7 @@ PLACES = st.builds(
 PATCHES = st.builds(lambda byte, length: bytes([byte]) * length, st.integers(1, 255), PLACES)
 
 
+@pytest.mark.slow
 @given(PATCHES, st.lists(st.tuples(PLACES, PATCHES), max_size=6), PLACES, PLACES)
 def test_it_behaves_like_a_bytearray(
     value: bytes, writes: list[tuple[int, bytes]], begin: int, end: int

@@ -114,6 +114,7 @@ def test_long_members_do_not_make_a_part_large() -> None:
     assert [*reloaded(members).table.members()] == [*members.table.members()]
 
 
+@pytest.mark.slow
 def test_the_names_of_expiring_fields_count_while_they_are_indexed() -> None:
     value, fields = ExpiringHash(), [b"%0200d" % number for number in range(3000)]
     for field in fields:

@@ -23,6 +23,7 @@ def expand(runs: bytes) -> bytearray:
     return registers
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(INDEXES, st.integers(1, 32)), max_size=60))
 def test_runs_are_the_registers_that_were_raised(steps: list[tuple[int, int]]) -> None:
     sparse, model = SparseRegisters(ALL_ZERO), bytearray(REGISTERS)
@@ -62,6 +63,7 @@ def test_runs_of_too_many_or_too_few_registers_are_refused(runs: bytes) -> None:
             SparseRegisters(runs).raise_to(REGISTERS - 1, 1, 3000)
 
 
+@pytest.mark.slow
 def test_marks_do_not_affect_runs_that_are_split_and_joined_around_them() -> None:
     random = Random(1)
     for _ in range(40):

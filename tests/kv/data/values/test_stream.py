@@ -186,6 +186,7 @@ def test_many_pending_entries_with_gaps_have_the_same_hash_after_a_start_from_an
     assert other.hash() == machine.hash()
 
 
+@pytest.mark.slow
 def test_a_part_of_an_image_has_some_hundred_entries_however_short_they_are() -> None:
     assert len(list(filled(10_000).image_parts())) >= 10
 

@@ -69,6 +69,7 @@ def test_a_table_restored_from_a_snapshot_keeps_its_order() -> None:
     assert table.bucket_count == copy.bucket_count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [10, 5000])
 def test_a_fork_and_its_original_do_not_see_each_other(count: int) -> None:
     table = filled(count)

@@ -37,6 +37,7 @@ def client(server: FakeServer) -> Iterator[RawClient]:
         yield connected
 
 
+@pytest.mark.slow
 def test_before_the_password_only_four_commands_do_anything(
     server: FakeServer, client: RawClient
 ) -> None:

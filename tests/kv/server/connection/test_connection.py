@@ -376,6 +376,7 @@ def test_a_reply_that_comes_later_keeps_its_place(server: FakeServer) -> None:
         assert client.reply() == b"$1\r\nx\r\n"
 
 
+@pytest.mark.slow
 def test_a_request_in_many_chunks_counts_with_its_whole_length() -> None:
     front_end = FakeFrontEnd(limits=ClientLimits(unanswered_bytes_max=3_000_000))
     with serving(front_end) as server:

@@ -61,6 +61,7 @@ def exchange_everything(client: RawClient) -> None:
     assert client.reply() == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_large_requests_behind_large_replies_do_not_wait_for_the_client_to_read(
     server: FakeServer,
 ) -> None:

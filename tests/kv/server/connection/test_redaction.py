@@ -33,6 +33,7 @@ COMMAND GETKEYS migrate host 1 key 0 5 AUTH2 [user] [secret]
 ACL DRYRUN bob command getkeysandflags AUTH [secret]"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", COMMANDS.splitlines())
 def test_only_the_arguments_in_brackets_are_redacted(line: bytes) -> None:
     shown = without_secrets(line.translate(None, b"[]").split(b" "))

@@ -142,6 +142,7 @@ def test_a_disconnected_client_consumes_no_element(server: FakeServer) -> None:
         assert other.command(b"LLEN", b"k") == b":1\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "pushes"),
     [
@@ -181,6 +182,7 @@ def test_an_element_popped_for_a_disconnected_client_is_put_back(
         assert after == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "error"),
     [
@@ -235,6 +237,7 @@ def test_a_client_is_unblocked_by_another(server: FakeServer) -> None:
         assert other.command(b"CLIENT", b"UNBLOCK", number, b"x").startswith(b"-ERR CLIENT UNBLOCK")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, 8])
 def test_streams_in_several_groups_are_read_as_one(groups: int) -> None:
     names = [b"s%d" % number for number in range(5)]
@@ -372,6 +375,7 @@ def send_held(server: FakeServer, client: RawClient, lines: bytes) -> int:
     return server.call(lambda: server.front_end.pending_count)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "last",
     [b"GET other", b"PING", b"RAFTER.WRITER k x", b"BLPOP k x", b"LLEN", b"XREAD STREAMS k 0"],

@@ -66,6 +66,7 @@ def test_many_keys_of_several_groups_are_set_in_one_transaction_or_not_at_all() 
         assert client.command(b"EXISTS", b"new") == b":0\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, GROUPS])
 def test_many_keys_with_two_arguments_each_reach_their_groups(groups: int) -> None:
     words = [word for key in KEYS[:300] for word in (key, b"0", b"$" + key)]
@@ -99,6 +100,7 @@ def test_an_error_names_groups_and_not_parts() -> None:
         assert client.command(b"DEL", *KEYS).startswith(b"-CLUSTERDOWN ")
 
 
+@pytest.mark.slow
 def test_commands_after_a_large_one_take_effect_after_it() -> None:
     with serving(FakeFrontEnd(GROUPS)) as server, redis.Redis(port=server.port) as client:
         client.set(KEYS[7], b"old")
@@ -141,6 +143,7 @@ def test_splitting_a_command_yields_to_the_event_loop(name: bytes) -> None:
         assert front_end.slice_turns - turns >= COUNT // STEPS_PER_TURN
 
 
+@pytest.mark.slow
 def test_a_long_pipeline_yields_to_the_event_loop() -> None:
     front_end = FakeFrontEnd(GROUPS)
     with serving(front_end) as server, RawClient(server.port) as client:

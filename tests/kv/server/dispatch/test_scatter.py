@@ -83,6 +83,7 @@ def test_a_wrong_number_of_pairs_in_mset_is_an_error() -> None:
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 3, 1000])
 def test_a_scan_walks_every_group_and_finds_every_key(count: int) -> None:
     with serving(FakeFrontEnd(GROUPS)) as server, redis.Redis(port=server.port) as client:

@@ -159,6 +159,7 @@ def test_new_members_are_added_without_a_clone() -> None:
     assert [keyspace.key_count for keyspace, _ in overlay.changes()] == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "later",
     [

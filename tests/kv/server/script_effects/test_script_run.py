@@ -126,6 +126,7 @@ def test_a_script_may_ask_about_the_server_and_publish_to_a_shard(client: Client
         assert listener.reply() == b"*3\r\n$8\r\nsmessage\r\n$4\r\nnews\r\n$4\r\ntext\r\n"
 
 
+@pytest.mark.slow
 def test_select_lasts_until_the_script_ends(client: Client) -> None:
     source = "redis.call('select', 1) for i = 1, 1000 do redis.call('rpush', 'a', i) end"
     replies = client.pipeline(script(source, "a"), call("LLEN a"), "SELECT 1", call("LLEN a"))

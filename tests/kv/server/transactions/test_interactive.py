@@ -15,6 +15,7 @@ from tests.support.garbage import uncollected
 BOTH = script("return {redis.call('incr', 'a'), redis.call('incr', 'b')}", "a b c")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, 4])
 @pytest.mark.parametrize("keys", ["", "a", "b", "a b"])
 def test_a_script_keeps_its_place_in_a_multi(groups: int, keys: str) -> None:
@@ -24,6 +25,7 @@ def test_a_script_keeps_its_place_in_a_multi(groups: int, keys: str) -> None:
         assert replies == [OK, 2, 3, 2, 4, [b"s3s", b"1s2s"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "refusal"),
     [(OPEN, HELD), (CALL, HELD), (CALL, LOST), (HOLD, LOST), (CLOSE, LOST), (DECIDE, ABORTED)],

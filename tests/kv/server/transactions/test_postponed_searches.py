@@ -84,6 +84,7 @@ def test_a_search_goes_on_taking_without_locks_and_later_ones_fail(client, waiti
     assert "BUSY The search has kept" in str(second)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [0, 1])
 def test_a_search_that_is_still_taking_fails_if_documents_are_written(client, waiting, at) -> None:
     waiting(LONG_MS)

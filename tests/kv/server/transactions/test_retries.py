@@ -24,6 +24,7 @@ WRITES = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.slow
 @WRITES
 def test_endless_conflicts_end_with_an_error(line: Line) -> None:
     with connected() as client:

@@ -35,6 +35,7 @@ def test_a_key_that_was_wrongly_taken_for_new_makes_the_commit_start_again() -> 
         assert len({head[1] for _, head in client.requests(OPEN)}) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["'rename','b','a'", "'flushall'", "'move','a',1", "'spop','a'"])
 def test_a_copy_is_not_used_after_another_command_has_changed_its_key(change: str) -> None:
     source = f"redis.call('scard','a') redis.call({change}) return redis.call('sismember','a',1)"

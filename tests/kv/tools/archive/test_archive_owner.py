@@ -17,6 +17,7 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_clone", [False, True])
 def test_a_foreign_archiver_changes_nothing_in_the_folder(bench: Bench, is_clone: bool) -> None:
     archiver = bench.archiver()

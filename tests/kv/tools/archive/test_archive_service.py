@@ -27,6 +27,7 @@ from tests.kv.tools.cli.logged_cluster import opened
 from tests.support.waiting import wait_for
 
 
+@pytest.mark.slow
 def test_one_archiver_writes_until_its_lease_expires_and_the_other_continues(bench: Bench) -> None:
     first, second = bench.archiver(), bench.archiver()
     first.step()
@@ -121,6 +122,7 @@ def test_an_archiver_older_than_the_log_reports_that_and_frees_the_lease(bench: 
     bench.lease().acquire()
 
 
+@pytest.mark.slow
 def test_an_emptied_folder_gets_a_new_full_copy(bench: Bench) -> None:
     archiver = bench.archiver()
     archiver.step()
@@ -177,6 +179,7 @@ def test_the_lease_is_renewed_in_the_background_unless_the_archiver_is_stuck(
         assert len({*ticks}) == 1
 
 
+@pytest.mark.slow
 def test_a_folder_that_gets_another_name_has_one_writer_and_leaves_no_late_archive(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -289,6 +292,7 @@ def test_a_file_that_is_lost_never_stays_behind_the_reported_restore_point(
     assert is_restarted or path.name in bench.told[0]
 
 
+@pytest.mark.slow
 def test_the_restore_point_is_withdrawn_until_the_new_full_copy_is_complete(bench: Bench) -> None:
     archiver = bench.archiver()
     archiver.step()
@@ -301,6 +305,7 @@ def test_the_restore_point_is_withdrawn_until_the_new_full_copy_is_complete(benc
     assert bench.cluster.archives.rows()[0][b"restorable_ms"]
 
 
+@pytest.mark.slow
 def test_a_copy_in_cold_storage_is_replaced_and_blocks_neither_restore_nor_retention(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:

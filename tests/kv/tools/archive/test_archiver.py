@@ -68,6 +68,7 @@ def test_each_restore_point_has_the_keys_of_its_time(
     assert (stretch.moments, stretch.is_lost) == (len(moments), False)
 
 
+@pytest.mark.slow
 def test_a_transaction_that_commits_after_a_barrier_is_not_before_it(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -86,6 +87,7 @@ def test_a_transaction_that_commits_after_a_barrier_is_not_before_it(
         assert restored(tmp_path, written.moment_ms) == cluster.expected(name)
 
 
+@pytest.mark.slow
 def test_nothing_is_written_while_nothing_changes(cluster: LoggedCluster, tmp_path: Path) -> None:
     with archiving(cluster, tmp_path) as archiver:
         assert archiver.step() is not None
@@ -124,6 +126,7 @@ def test_early_log_compaction_triggers_new_full_copies(tmp_path: Path) -> None:
     assert restored(tmp_path, first_ms) == cluster.expected(first)
 
 
+@pytest.mark.slow
 def test_another_cluster_is_not_joined_to_the_one_before(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
@@ -306,6 +309,7 @@ def test_every_restore_point_during_migrations_has_each_key_once(
     assert stretches == [(4, False), (3, True), (5, False)]
 
 
+@pytest.mark.slow
 def test_each_restore_point_has_its_users_and_only_changes_take_space(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:

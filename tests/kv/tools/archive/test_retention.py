@@ -162,6 +162,7 @@ def test_a_backup_that_cannot_be_removed_stops_neither_retention_nor_history(
     assert {*(scheduled[-3:] if hours == 24 else scheduled[:3]), moment_ms} < {*kept}
 
 
+@pytest.mark.slow
 def test_a_restore_point_that_cannot_be_removed_keeps_only_its_own_full_copy(
     cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -81,6 +81,7 @@ def test_a_pipe_is_read_and_unread_chunks_are_skipped() -> None:
     assert [image.group for image in reader.groups()] == [1, 2, 3]
 
 
+@pytest.mark.slow
 @given(st.integers(0, len(written()) - 1), st.integers(1, 255))
 def test_every_changed_byte_is_found(at: int, change: int) -> None:
     data = bytearray(written())
@@ -96,6 +97,7 @@ def test_every_changed_byte_is_found(at: int, change: int) -> None:
         assert at < first.end or "truncated" in first.reason or "match" in first.reason
 
 
+@pytest.mark.slow
 @given(st.integers(0, len(written()) - 1))
 def test_every_truncation_is_detected(length: int) -> None:
     data = written()[:length]

@@ -97,6 +97,7 @@ def test_a_service_that_is_stopped_releases_its_lease(
     assert [record.holder for record in cluster.archives.records.values()] == [""]
 
 
+@pytest.mark.slow
 def test_an_unusable_folder_is_reported(cluster: LoggedCluster, tmp_path: Path) -> None:
     done = run(cluster, "archive", str(tmp_path / "missing"), "--once")
     assert done.returncode == 1

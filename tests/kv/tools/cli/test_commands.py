@@ -111,6 +111,7 @@ def test_a_full_disk_under_the_output_gives_a_one_line_error(
             )
 
 
+@pytest.mark.slow
 def test_a_misspelt_variable_is_named(server: RespServer) -> None:
     got = run(server, "put", "k", "v", RAFTERCLI_ENDPOINT="x", RAFTERCLI_COLOUR="x")
     assert got.returncode == 0
@@ -192,6 +193,7 @@ def test_status_exits_0_if_every_group_has_a_leader(server: RespServer) -> None:
     assert json.loads(run(server, "status", "-o", "json").stdout) == STATUS
 
 
+@pytest.mark.slow
 def test_status_exits_5_and_prints_its_tables_if_a_group_has_none(server: RespServer) -> None:
     groups = [{"group": 1, "leader": 1}, {"group": 2, "leader": 0}, {"group": 3}]
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode({**STATUS, "groups": groups}, resp3=True)
@@ -254,6 +256,7 @@ def test_nothing_is_sent_if_the_result_cannot_be_printed(server: RespServer) -> 
 # ---- endpoints, time, errors -----------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_next_endpoint_answers_when_the_first_is_down(server: RespServer) -> None:
     server.values[b"k"] = b"v"
     assert run(f"{closed_endpoint()},{server.endpoint}", "get", "k").stdout == b"v"
@@ -288,6 +291,7 @@ def test_a_command_over_tls_succeeds_or_reports_the_cause(tmp_path: Path) -> Non
         assert b"gone.pem: no such file or directory" in unusable.stderr
 
 
+@pytest.mark.slow
 def test_it_exits_5_if_no_endpoint_answers() -> None:
     endpoint = closed_endpoint()
     got = run(str(endpoint), "get", "k")
@@ -301,6 +305,7 @@ def test_a_group_without_leader_exits_5(server: RespServer) -> None:
     assert (put.returncode, put.stderr) == (5, b"Error: CLUSTERDOWN No Raft leader\n")
 
 
+@pytest.mark.slow
 def test_an_unknown_outcome_exits_6(server: RespServer) -> None:
     def reset(_: list[bytes]) -> bytes:
         raise Fault("reset")
@@ -311,6 +316,7 @@ def test_an_unknown_outcome_exits_6(server: RespServer) -> None:
     assert b"may have been executed" in incremented.stderr
 
 
+@pytest.mark.slow
 def test_a_timeout_exits_6(server: RespServer) -> None:
     def hang(_: list[bytes]) -> bytes:
         raise Fault("hang")
@@ -321,6 +327,7 @@ def test_a_timeout_exits_6(server: RespServer) -> None:
     assert b"no answer within 0.2 s" in got.stderr
 
 
+@pytest.mark.slow
 def test_an_error_of_the_server_exits_1_on_one_printable_line(server: RespServer) -> None:
     server.handlers[b"GET"] = lambda _: b"-ERR bad \x1b[2J thing\r\n"
     got = run(server, "get", "k")
@@ -369,6 +376,7 @@ def test_version_and_help_need_no_server() -> None:
     assert run(nowhere, "put", "--help").returncode == 0
 
 
+@pytest.mark.slow
 def test_the_shell_can_complete_commands() -> None:
     completed = run(
         "127.0.0.1:1",
@@ -379,6 +387,7 @@ def test_the_shell_can_complete_commands() -> None:
     assert completed.stdout == b"plain,status\n"
 
 
+@pytest.mark.slow
 def test_a_server_that_asks_for_a_password_is_explained(server: RespServer) -> None:
     server.handlers[b"HELLO"] = lambda _arguments: b"-NOAUTH HELLO must be called with now\r\n"
     done = run(server, "get", "k")

@@ -109,6 +109,7 @@ def test_an_unknown_group_is_wrong_usage(server: RespServer) -> None:
     assert run(server, "check", "99").returncode == 2
 
 
+@pytest.mark.slow
 def test_status_shows_an_alarm(server: RespServer) -> None:
     status = {**STATUS, "shards": [{"node": 1, "shard": 0, "integrity_alarms": 1}]}
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode(status, resp3=True)

@@ -75,6 +75,7 @@ def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
         assert ids_and_lengths(target) == ids_and_lengths(source)
 
 
+@pytest.mark.slow
 def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> None:
     info = b"cluster_enabled:1\r\nmaxmemory_policy:noeviction"
     server.handlers[b"INFO"] = lambda _: b"$%d\r\n%b\r\n" % (len(info), info)
@@ -131,6 +132,7 @@ def test_damage_is_located_and_only_a_pipe_is_imported_up_to_it(
     assert server.values == {b"a": b"1"}
 
 
+@pytest.mark.slow
 def test_databases_can_be_selected_and_renumbered(server: RespServer, tmp_path: Path) -> None:
     server.handlers[b"SELECT"] = lambda _: b"+OK\r\n"
     path = tmp_path / "dump.rdb"
@@ -161,6 +163,7 @@ def test_a_connection_that_breaks_is_opened_again(server: RespServer, file: Path
     assert server.connections == 4, "two ask for the eviction policy and the announced mode"
 
 
+@pytest.mark.slow
 def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: Path) -> None:
     code, output = run_on_terminal(server, "import", str(file))
     assert code == 0

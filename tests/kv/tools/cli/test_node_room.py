@@ -41,6 +41,7 @@ def test_status_shows_memory_and_names_a_replica_that_fits_nowhere(server: RespS
     assert b"group 2 fits nowhere" in text
 
 
+@pytest.mark.slow
 def test_a_drain_says_what_it_waits_for(server: RespServer) -> None:
     asked(server)
     draining = six_nodes(60, stage="draining")

@@ -78,6 +78,7 @@ def test_a_port_is_not_taken_for_a_host(text: str) -> None:
         settings_of("go", RAFTERCLI_ENDPOINTS=text)
 
 
+@pytest.mark.slow
 def test_a_port_among_usable_endpoints_is_only_a_warning() -> None:
     with RespServer() as server:
         server.values[b"k"] = b"v"
@@ -135,6 +136,7 @@ def test_a_commands_own_argument_called_key_is_not_the_option() -> None:
 # ---- TLS -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_cacert_enables_tls_and_replaces_the_system_authorities(
     authority: Authority, tmp_path: Path
 ) -> None:
@@ -181,6 +183,7 @@ def test_tls_never_falls_back_to_plaintext(authority: Authority) -> None:
         assert server.commands == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [

@@ -51,6 +51,7 @@ def answer(
     return changes
 
 
+@pytest.mark.slow
 def test_it_waits_through_an_election_and_then_spreads_the_leaders(server: RespServer) -> None:
     changes = answer(server, IDLE, MOVING, b"-TIMEOUT none\r\n", MOVING | {"percent": 50}, DONE)
     done = run(server, "reshard", "2", "-o", "json")
@@ -59,6 +60,7 @@ def test_it_waits_through_an_election_and_then_spreads_the_leaders(server: RespS
     assert changes == [b"2", b"1 2"]
 
 
+@pytest.mark.slow
 def test_a_terminal_gets_a_bar(server: RespServer) -> None:
     answer(server, IDLE, MOVING, MOVING | {"percent": 50}, DONE)
     code, shown = run_on_terminal(server, "reshard", "2", TERM="xterm")
@@ -74,6 +76,7 @@ def test_an_abort_is_an_error_with_its_reason(server: RespServer) -> None:
     assert b"the disk is full" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_plan_that_cannot_fit_is_not_started(server: RespServer) -> None:
     changes = answer(server, IDLE, refusal=b"-ERR no memory\r\n")
     assert (run(server, "reshard", "2").returncode, changes) == (1, [])
@@ -99,6 +102,7 @@ def test_wrong_usage_is_refused(server: RespServer, line: str) -> None:
     assert run(server, "reshard", *line.split()).returncode == 2
 
 
+@pytest.mark.slow
 def test_status_shows_size_load_and_the_cross_group_share(server: RespServer) -> None:
     group = group_row(1, 1, slot_count=9, data_bytes=77, commands_per_second=5, writes_per_second=2)
     rates = {"keyed_per_second": 80, "cross_group_per_second": 20}

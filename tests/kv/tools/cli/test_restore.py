@@ -122,6 +122,7 @@ def test_a_damaged_file_is_refused_before_anything_is_written(
     assert b"is truncated" in done.stderr
 
 
+@pytest.mark.slow
 def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None:
     server.handlers[b"SET"] = lambda _: b"-ERR no such thing\r\n"
     done = run(server, "restore", str(file))

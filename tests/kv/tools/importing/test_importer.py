@@ -86,6 +86,7 @@ def failing(errors: Sequence[object]) -> Reply:
     return lambda _: next(left, b"OK")
 
 
+@pytest.mark.slow
 def test_each_key_arrives_once_in_its_database() -> None:
     entries = [(number % 3, entry(b"%d" % number)) for number in range(2000)]
     outcome, commands = run(entries, lambda _: b"OK")

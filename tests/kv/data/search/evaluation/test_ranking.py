@@ -12,6 +12,7 @@ from rafter_kv.data.search.evaluation.ranking import Ranked, ranking
 VALUES = [math.nan, -math.inf, math.inf, 0.0, -0.0, 1.5, -2.0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_descending", [False, True])
 def test_the_first_documents_are_those_of_a_whole_sort(is_descending: bool) -> None:
     draw = random.Random(1)

@@ -64,6 +64,7 @@ def test_a_failure_ends_when_the_field_does(field: str, value: bytes) -> None:
     assert (store.keys("*"), store.info()[b"hash_indexing_failures"]) == (["a"], 0)
 
 
+@pytest.mark.slow
 def test_a_long_text_is_indexed_and_removed_in_short_steps() -> None:
     store = indexed("f TEXT")
     keyspace = store.groups[0].machine.databases.first

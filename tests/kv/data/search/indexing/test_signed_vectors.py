@@ -74,6 +74,7 @@ def test_rounding_rules_out_no_neighbor(metric: bytes, center: float, scale: flo
     assert finish(column.perhaps_within(column.present, vectors[0], 1e300)) == column.present
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", METRICS)
 def test_extreme_and_further_vectors_are_found_and_slow_down_no_others(metric: bytes) -> None:
     vectors = clustered(2010, WIDTH)
@@ -191,6 +192,7 @@ def test_an_index_that_fits_only_without_signs_is_built_without_them() -> None:
     assert not shard.reports
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("metric", METRICS)
 def test_a_column_of_one_block_finds_what_measuring_all_does(monkeypatch, metric: bytes) -> None:
     monkeypatch.setattr(row_columns, "BLOCK_BYTES", 4 << 20)

@@ -20,6 +20,7 @@ BLOBS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("element", BLOBS)
 @pytest.mark.parametrize(("metric", "distance"), [("L2", b"20"), ("IP", b"-2"), ("COSINE", b"0.4")])
 def test_hashes_and_json_have_the_distances_of_redis(

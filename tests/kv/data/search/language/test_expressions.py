@@ -12,6 +12,7 @@ from tests.support.scale import scaled
 ROW: Row = {b"n": 6.0, b"s": b"Hello, World", b"digits": b"12", b"time": 1709210096.0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "value"),
     [

@@ -79,6 +79,7 @@ def test_queries_mean_what_they_do_in_redis(store: Store, query: str, found: str
     assert "".join(sorted(store.keys(query))) == found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [b"*", b"red|dog", b"re*", b"x} | @n:[0 9", b"-dog", b"$q"])
 @pytest.mark.parametrize("query", ["$p", "@x:($p)", '"$p"', "@t:{$p} -@n:[2.5]"])
 def test_a_parameter_is_never_syntax(store: Store, query: str, value: bytes) -> None:

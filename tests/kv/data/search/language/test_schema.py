@@ -8,6 +8,7 @@ from tests.kv.data.search.kit import words_of
 VECTOR = "SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("definition", "error"),
     [

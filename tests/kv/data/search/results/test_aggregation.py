@@ -3,6 +3,7 @@ import pytest
 from tests.kv.data.search.kit import indexed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "total", "values"),
     [

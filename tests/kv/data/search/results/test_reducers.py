@@ -8,6 +8,7 @@ from rafter_kv.data.search.results.reducers import ACCUMULATORS
 from tests.kv.data.search.kit import indexed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [b"SUM", b"AVG"])
 @pytest.mark.parametrize("exponents", [[0], [0, -60], [0, 60, -120, 300], [-1074, 900, 1000]])
 def test_a_sum_is_rounded_only_once(function: bytes, exponents: list[int]) -> None:

@@ -53,6 +53,7 @@ def text_of(value: object) -> str:
     return value.decode() if isinstance(value, bytes) else str(value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("steps", "rows"),
     [

@@ -382,6 +382,7 @@ def test_a_backup_with_an_unknown_kind_is_neither_verified_nor_restored(
     assert target.changes() == []
 
 
+@pytest.mark.slow
 def test_an_unknown_kind_is_backed_up_all_the_same(tmp_path: Path) -> None:
     with knowing_rules():
         image = image_of(newer_group().machine)

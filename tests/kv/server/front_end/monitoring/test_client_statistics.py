@@ -78,6 +78,7 @@ def test_error_texts_of_scripts_neither_become_names_nor_crowd_out_error_codes()
     assert statistics.commands[b"EVAL"].failed == ERRORS_MAX + 5
 
 
+@pytest.mark.slow
 def test_every_error_code_of_the_server_has_a_counter() -> None:
     root = Path(__file__).parents[5]
     sources = [*root.glob("rafter_kv/**/*.py"), *root.glob("rafterd/**/*.py")]

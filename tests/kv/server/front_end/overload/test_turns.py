@@ -142,6 +142,7 @@ async def test_a_message_yields_between_its_patterns_and_its_publisher_lets_othe
     assert first.written == b":25\r\n" * 3
 
 
+@pytest.mark.slow
 @on_a_loop
 async def test_a_full_backlog_slows_the_server_down_and_loses_none_of_its_messages():
     bench, padding = Bench(), b" " * (1 << 20)
