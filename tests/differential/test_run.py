@@ -10,15 +10,14 @@ import pytest
 from tests.differential.replies import are_alike, are_alike_together
 from tests.differential.servers import running_servers
 from tests.support.redis_server import MISSING, MISSING_REASON
-from tests.support.scale import scaled
+from tests.support.scale import first_in_ci, scaled
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-@pytest.mark.parametrize(
-    ("groups", "commands"), scaled([(1, 1500), (8, 700)], [(1, 3500), (8, 1500)])
-)
-def test_any_commands_are_answered_as_redis_does(groups: int, commands: int) -> None:
+@pytest.mark.parametrize("groups", first_in_ci([8, 1]))
+def test_any_commands_are_answered_as_redis_does(groups: int) -> None:
+    commands = scaled({1: 1500, 8: 700}, {1: 3500, 8: 1500})[groups]
     # A process of its own: what a seed draws depends on the modules that are loaded.
     program = [sys.executable, "-m", "tests.differential", "--seed", "1"]
     program += ["--groups", f"{groups}", "--commands", f"{commands}"]

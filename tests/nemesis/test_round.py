@@ -27,6 +27,9 @@ PLAN = Plan(
 )
 
 
+pytestmark = pytest.mark.long  # it repeats `make nemesis`
+
+
 @pytest.fixture(scope="module")
 def done(module_path: Path) -> tuple[Round, Path]:
     return run_round(PLAN, module_path), module_path

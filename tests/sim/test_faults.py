@@ -9,10 +9,10 @@ import pytest
 from tests.sim.faults import KINDS
 from tests.sim.plans import Plan
 from tests.sim.simulation import Simulation
-from tests.support.scale import scaled
+from tests.support.scale import first_in_ci, scaled
 
 
-@pytest.mark.parametrize("kind", sorted(KINDS)[:: scaled(4, 1)])
+@pytest.mark.parametrize("kind", first_in_ci(sorted(KINDS)[:: scaled(4, 1)]))
 def test_a_cluster_survives_a_fault_of_one_kind_alone(kind: str) -> None:
     def small(plan: Plan) -> Plan:
         return dataclasses.replace(

@@ -18,7 +18,7 @@ from tests.sim.plans import PEER_PORT, host_of, quick, small, with_gateways
 from tests.sim.scripted import ask, let_pass, scripted, send
 from tests.sim.simulation import Cluster
 from tests.sim.survivors import FAULTS, KINDS, Survivors, strike
-from tests.support.scale import scaled
+from tests.support.scale import first_in_ci, scaled
 
 OTHER = GATEWAY + 1
 GATEWAY_FAULTS = "kill", "freeze", "power loss", "cut"
@@ -28,7 +28,7 @@ TRANSFER = "MULTI", "DECR {a}", "INCR {b}", "EXEC"
 
 
 # In the last, a repeated step of a transaction comes to wait behind its own lock.
-@pytest.mark.parametrize("seed", [*range(1, 1 + scaled(2, 30)), 200401])
+@pytest.mark.parametrize("seed", [*first_in_ci(range(1, 1 + scaled(2, 30))), 200401])
 def test_no_simulated_cluster_with_gateways_breaks_a_promise(seed: int) -> None:
     run = run_seed(seed, lambda plan: quick(small(with_gateways(plan))))
     assert not run.violation, f"{run.plan}\n{run.violation}"

@@ -13,6 +13,13 @@ from tests.sim.pipelines import ORDERED
 from tests.sim.plans import small_with_migrations
 
 
+def test_slots_move_under_faults() -> None:
+    run = run_seed(4, small_with_migrations)
+    assert not run.violation, f"{run.plan}\n{run.violation}"
+    assert run.tally[COMMITTED]
+
+
+@pytest.mark.long
 def test_slots_move_under_faults_that_are_aimed_at_their_handover() -> None:
     summary = Summary()
     for seed in (4, 11, 16, 19, 250):

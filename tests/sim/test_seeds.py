@@ -5,10 +5,10 @@ import pytest
 from tests.sim.campaign import run_seed
 from tests.sim.mailboxes import PASSED
 from tests.sim.plans import quick, small, with_moving_connections
-from tests.support.scale import scaled
+from tests.support.scale import first_in_ci, scaled
 
 
-@pytest.mark.parametrize("seed", range(1, 1 + scaled(12, 100)))
+@pytest.mark.parametrize("seed", first_in_ci(range(1, 1 + scaled(12, 100))))
 def test_no_simulated_cluster_breaks_a_promise(seed: int) -> None:
     run = run_seed(seed, quick)
     assert not run.violation, (
@@ -16,7 +16,7 @@ def test_no_simulated_cluster_breaks_a_promise(seed: int) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", range(1, 1 + scaled(2, 30)))
+@pytest.mark.parametrize("seed", first_in_ci(range(1, 1 + scaled(2, 30))))
 def test_nor_does_one_whose_connections_keep_moving(seed: int) -> None:
     run = run_seed(seed, lambda plan: quick(with_moving_connections(small(plan))))
     assert not run.violation, f"{run.plan}\n{run.violation}"
