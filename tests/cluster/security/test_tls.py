@@ -22,6 +22,7 @@ import pytest
 import redis
 from redis.cluster import RedisCluster
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.client.cluster_status import parse_status
 from rafter_kv.tools.cli.diagnosis import problems_of
 from rafter_transport.framing import HEADER_BYTES, frame_header
@@ -254,6 +255,7 @@ def say_hello(node: Node, certificates: Certificates, stranger: Stranger) -> Non
         shards=1,
         client_host=HOST,
         client_port=7379,
+        feature_level=FEATURE_LEVEL,
     )
     payload = encode_hello(hello)
     stream = socket.create_connection((HOST, node.peer_port), SECONDS)
