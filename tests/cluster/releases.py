@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import compileall
 import fcntl
 import io
 import shutil
 import subprocess
+import sys
 import tarfile
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from tests.cluster.kit import Cluster, Node
 from tests.support.tar_files import extract
 
 ROOT = Path(__file__).parents[2]
+EXTRACTED = ROOT / "build" / "releases" / sys.implementation.cache_tag
 INSTALLED = "rafter_snapshots_installed_total"
 OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
 RELEASES = {
@@ -31,10 +34,23 @@ LEVEL_0_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"
 LEVEL_1_COMMIT = "ffa101df99a5dacbb3e68891607336600dae2ff9"
 
 
-def packages_of(commit: str, directory: Path) -> Path:
-    """Extract the packages of a commit from the history of git, and return their directory."""
+def packages_of(commit: str) -> Path:
+    """Return a directory with the packages of a commit. All tests share it, so change nothing."""
     if commit in (LEVEL_0_COMMIT, LEVEL_1_COMMIT) and not hasattr(fcntl, "F_SEAL_SHRINK"):
         pytest.skip("that release needs file seals, which this build of Python lacks")
+    directory = EXTRACTED / commit
+    directory.mkdir(parents=True, exist_ok=True)
+    with (directory / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (directory / "complete").exists():
+            _extract_commit(commit, directory)
+            # Otherwise each node would do so while it starts, which can outlast a test's patience.
+            compileall.compile_dir(directory, quiet=1)
+            (directory / "complete").touch()
+    return directory
+
+
+def _extract_commit(commit: str, directory: Path) -> None:
     command = ["git", "archive", "--format=tar", commit, *OLD_PACKAGES]
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
@@ -44,7 +60,6 @@ def packages_of(commit: str, directory: Path) -> Path:
         )
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         extract(files, directory)
-    return directory
 
 
 def next_release(directory: Path) -> Path:

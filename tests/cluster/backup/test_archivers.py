@@ -103,7 +103,7 @@ def test_an_archive_of_version_0_3_0_is_continued_after_the_upgrade(
     tmp_path: Path,
 ) -> None:
     (folder := tmp_path / "archive").mkdir()
-    old = packages_of(VERSION_0_3_0, tmp_path / "old")
+    old = packages_of(VERSION_0_3_0)
     cluster = Cluster(tmp_path, 1, groups=2)
     node = cluster[1]
     try:

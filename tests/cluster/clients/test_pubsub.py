@@ -236,7 +236,7 @@ def test_subscribers_add_no_connections_between_nodes(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_messages_and_invalidations_arrive_throughout_an_upgrade(tmp_path: Path) -> None:
-    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN])
     cluster = Cluster(tmp_path, 3, shards=2, groups=3, shards_of_node={2: 3})
     with ExitStack() as stack:
         stack.callback(cluster.stop)

@@ -170,7 +170,7 @@ def test_a_program_that_is_cut_off_learns_what_it_missed(
 def test_data_without_catalogs_or_stamps_serves_after_a_restart_of_all_nodes(
     tmp_path: Path, level: int
 ) -> None:
-    with running(tmp_path, packages_of(RELEASES[level], tmp_path / "old")) as (programs, _):
+    with running(tmp_path, packages_of(RELEASES[level])) as (programs, _):
         totals = [program.ask("1") for program in programs]
         for program in programs:
             program.stop()
@@ -183,7 +183,7 @@ def test_data_without_catalogs_or_stamps_serves_after_a_restart_of_all_nodes(
 
 @pytest.mark.long
 def test_a_rolling_upgrade_from_the_last_release_keeps_serving(tmp_path: Path) -> None:
-    with running(tmp_path, packages_of(RELEASES[max(RELEASES)], tmp_path / "old")) as (programs, _):
+    with running(tmp_path, packages_of(RELEASES[max(RELEASES)])) as (programs, _):
         totals = [program.ask("1") for program in programs]
         for upgraded in programs:
             upgraded.stop()

@@ -33,7 +33,7 @@ class Nodes:
     """Three nodes and their workers, whose data begins with the release of a feature level."""
 
     def __init__(self, stack, path, level):
-        self.old, self.port = packages_of(RELEASES[level], path / "old"), free_ports(3)
+        self.old, self.port = packages_of(RELEASES[level]), free_ports(3)
         self.stack, self.path, self.level = stack, path, level
         self.program = shutil.copy(objects_node.__file__, path)
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # a short path

@@ -18,7 +18,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Yield a cluster that two nodes of 0.8.0 have founded, after their upgrade."""
     cluster = Cluster(tmp_path, groups=1)
     try:
-        old, founders = packages_of(RELEASES[7], tmp_path / "founding"), (cluster[1], cluster[2])
+        old, founders = packages_of(RELEASES[7]), (cluster[1], cluster[2])
         for node in founders:
             node.start(packages=old)
         wait_for(lambda: all(node.has_all_commands(7) for node in founders), "it is founded", 90)

@@ -35,7 +35,7 @@ def wait_until_replaced(cluster: Cluster, node: int) -> None:
 
 @pytest.mark.long
 def test_a_cluster_of_level_1_keeps_its_eight_groups_until_it_is_resharded(tmp_path: Path) -> None:
-    old_version = packages_of(LEVEL_1_COMMIT, tmp_path / "old")
+    old_version = packages_of(LEVEL_1_COMMIT)
     cluster = Cluster(tmp_path, 3, groups=0)
     try:
         for node in cluster:

@@ -35,9 +35,9 @@ def test_a_cluster_client_of_a_new_cluster_is_told_what_to_set(tmp_path: Path) -
 
 
 def test_an_existing_cluster_keeps_its_mode_on_its_way_up_and_back(tmp_path: Path) -> None:
-    old, cluster = packages_of(RELEASES[8], tmp_path / "old"), Cluster(tmp_path, 3, groups=1)
+    old, cluster = packages_of(RELEASES[8]), Cluster(tmp_path, 3, groups=1)
     try:
-        cluster.start(packages_of(RELEASES[7], tmp_path / "founding"))
+        cluster.start(packages_of(RELEASES[7]))
         cluster.stop()
         cluster.start(old)
         for node, packages in [(1, None), (2, None), (3, None), (1, old)]:

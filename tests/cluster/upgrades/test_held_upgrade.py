@@ -118,7 +118,7 @@ def test_nodes_that_are_replaced_or_added_without_the_setting_end_no_hold(tmp_pa
 
 @pytest.mark.long
 def test_one_upgraded_node_ends_a_hold_below_the_lowest_level(tmp_path: Path) -> None:
-    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN])
     cluster = Cluster(tmp_path, 3, groups=1)
     try:
         for node in cluster:
@@ -140,7 +140,7 @@ def test_one_upgraded_node_ends_a_hold_below_the_lowest_level(tmp_path: Path) ->
 
 
 def test_the_previous_release_accepts_the_sample_and_the_shown_defaults(tmp_path: Path) -> None:
-    old, shown = packages_of(RELEASES[PREVIOUS], tmp_path / "old"), tmp_path / "shown.toml"
+    old, shown = packages_of(RELEASES[PREVIOUS]), tmp_path / "shown.toml"
     shown.write_text(to_toml(*load_config()))
     variables = {**os.environ, **HOLD, "PYTHONPATH": str(old)}
     for path in (Path(__file__).parents[3] / "deploy" / "rafterd.toml", shown):
@@ -204,7 +204,7 @@ def wait_for_writes(load: Workload) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_a_cluster_goes_back_and_forward_again_under_load_and_loses_nothing(tmp_path: Path) -> None:
-    old, backup = packages_of(RELEASES[PREVIOUS], tmp_path / "old"), tmp_path / "held.backup"
+    old, backup = packages_of(RELEASES[PREVIOUS]), tmp_path / "held.backup"
     with held(tmp_path / "cluster", 3, old) as cluster:
         archive = Archive(cluster, tmp_path)
         with Workload([node.client_port for node in cluster], 3, rest_seconds=0.1) as load:

@@ -50,7 +50,7 @@ def test_reads_see_whole_transactions_throughout_an_upgrade(tmp_path: Path) -> N
     cluster = Cluster(tmp_path, 2, shards=1, groups=2)
     old, new = cluster
     try:
-        old.start(packages=packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old"))
+        old.start(packages=packages_of(RELEASES[FEATURE_LEVEL_MIN]))
         new.start()
         old.wait_ready()
         new.wait_ready()

@@ -57,7 +57,7 @@ def restart(cluster: Cluster, node: Node, packages: Path | None) -> None:
 def test_a_cluster_is_upgraded_and_taken_back_while_each_version_runs_scripts(
     tmp_path: Path,
 ) -> None:
-    old = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
+    old = packages_of(RELEASES[FEATURE_LEVEL_MIN])
     extra = PATIENT | {"snapshot": "log_bytes = 262144"}
     cluster, application = Cluster(tmp_path / "cluster", 3, groups=1, extra=extra), Application()
     try:

@@ -26,8 +26,8 @@ from tests.support.waiting import wait_for
 
 
 @pytest.fixture(scope="module")
-def old_version(module_path: Path) -> Path:
-    return packages_of(LEVEL_0_COMMIT, module_path)
+def old_version() -> Path:
+    return packages_of(LEVEL_0_COMMIT)
 
 
 def test_the_old_version_applies_the_commands_of_level_0_and_no_others(old_version: Path) -> None:
@@ -58,7 +58,7 @@ def hash_set(node: Node) -> object:
 def test_a_majority_serves_the_data_of_old_nodes_and_tells_the_last_one_what_to_do(
     tmp_path: Path, commit: str
 ) -> None:
-    old, cluster = packages_of(commit, tmp_path / "old"), Cluster(tmp_path, 3, groups=3)
+    old, cluster = packages_of(commit), Cluster(tmp_path, 3, groups=3)
     first, second, last = cluster
     written = {f"key {number}": "1" for number in range(20)}
     try:

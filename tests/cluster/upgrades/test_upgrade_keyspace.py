@@ -36,9 +36,9 @@ def level(request: pytest.FixtureRequest) -> int:
 
 
 @pytest.fixture(scope="module")
-def old_version(module_path: Path, level: int) -> Path:
+def old_version(level: int) -> Path:
     (module_path / str(level)).mkdir()
-    return packages_of(RELEASES[level], module_path / str(level))
+    return packages_of(RELEASES[level])
 
 
 def batches(seed: int, sizes: tuple[int, ...], level: int = 2) -> Iterator[list[Command]]:
@@ -96,7 +96,7 @@ def write_all_types(node: Node, seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(tmp_path: Path) -> None:
-    old_version = packages_of(RELEASES[FEATURE_LEVEL_MIN], tmp_path / "old")
+    old_version = packages_of(RELEASES[FEATURE_LEVEL_MIN])
     extra = {"storage": "check_interval_seconds = 3", "snapshot": "log_bytes = 262144"}
     cluster = Cluster(tmp_path, 3, groups=1, extra=extra)
     first, _, last = cluster
