@@ -37,7 +37,6 @@ def level(request: pytest.FixtureRequest) -> int:
 
 @pytest.fixture(scope="module")
 def old_version(level: int) -> Path:
-    (module_path / str(level)).mkdir()
     return packages_of(RELEASES[level])
 
 
