@@ -3,8 +3,6 @@
 from collections.abc import Awaitable, Callable, Generator
 from pathlib import Path
 
-import pytest
-
 from rafter_core.state_machine import Update
 from rafter_storage.group_log import GroupLog
 from rafterd.multiraft.engine.replica import LOG_START
@@ -84,7 +82,6 @@ async def test_a_costly_snapshot_waits_for_a_much_longer_replay(bench: Bench) ->
     assert await bench.counts_after(1) == [2, 0]
 
 
-@pytest.mark.slow
 @with_two_groups
 async def test_plain_writes_lose_a_hundredth_at_most(bench: Bench) -> None:
     bench.taker.schedule = SnapshotSchedule(
