@@ -3,6 +3,7 @@
 import pytest
 from greenlet import GreenletExit
 
+from rafter_kv.data.lua_runtime import meter
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from tests.kv.data.lua_runtime.runtime_kit import Calls, run
 
@@ -89,7 +90,13 @@ def test_the_server_provides_the_log_the_seed_and_permissions() -> None:
     assert str(run("redis.acl_check_cmd('x')", calls=Server())).startswith("-ERR unknown")
 
 
-def test_a_collection_at_the_end_of_the_stack_stops_the_script() -> None:
+def test_a_collection_at_the_end_of_the_stack_stops_the_script(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # An interrupt would fail the deepest call, and the one above it has room for the collection.
+    ticker = vars(meter)["_ticker"]
+    ticker.stop()
+    monkeypatch.setattr(ticker, "_is_wanted", True)
     calls = Calls(lambda _: bytes(100 << 20))
     with pytest.raises(ScriptStopped, match="stack overflow"):
         run("local function f() pcall(f) redis.call('x') end f()", calls=calls)
