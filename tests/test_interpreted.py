@@ -17,11 +17,11 @@ MARKED = re.compile(rb"mark\.interpreted")
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not is_compiled(), reason="they run like all others")
-def test_the_tests_that_need_interpreted_modules_pass(pytestconfig: pytest.Config) -> None:
+@pytest.mark.parametrize("length", ["not long", pytest.param("long", marks=pytest.mark.long)])
+def test_the_tests_that_need_interpreted_modules_pass(length: str) -> None:
     files = [path for path in ROOT.glob("tests/**/test_*.py") if MARKED.search(path.read_bytes())]
     # A compiled `make test` skips the quick ones, so they run here too.
-    is_long_left_out = "not long" in pytestconfig.option.markexpr
-    markers = "interpreted and not long" if is_long_left_out else "interpreted"
+    markers = f"interpreted and {length}"
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-m", markers, *sorted(files)],
         cwd=ROOT, env=os.environ | {"RAFTER_COMPILED": "0"}, capture_output=True, text=True,
