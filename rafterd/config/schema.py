@@ -377,7 +377,7 @@ class ShardingSection(Section, frozen=True):
 class GatewaySection(Section, frozen=True):
     """Only for `rafterd gateway`."""
 
-    endpoints: _Addresses = []  # noqa: RUF012 - copied
+    endpoints: _Addresses = []  # noqa: RUF012 - msgspec copies it for each instance
     """Client addresses of nodes, at which the gateway finds its cluster. Set by `--endpoints`."""
     linger_seconds: Annotated[float, Meta(ge=0, le=3600)] = 20.0
     """After SIGTERM, serve until all clients have gone, but at most this long."""
