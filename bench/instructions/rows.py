@@ -92,6 +92,10 @@ def _set_expiring(rng: Draws) -> list[Command]:
     return [(b"SET", b"session:%d" % rng.randrange(1000), VALUE, b"EX", seconds)]
 
 
+def _get_and_set(rng: Draws) -> list[Command]:
+    return [*_get(rng), *_set(rng)]
+
+
 def _hset(rng: Draws) -> list[Command]:
     name = b"hash:%d" % rng.randrange(COLLECTIONS)
     return [(b"HSET", name, b"field:%d" % rng.randrange(MEMBERS), VALUE[:16])]
@@ -142,6 +146,7 @@ ROWS = {
     "GET 64": Row(_get, 64, 1, 10),
     "SET 50x16": Row(_set, 50, 16, 4),
     "GET 50x16": Row(_get, 50, 16, 4),
+    "GET, SET 50x8": Row(_get_and_set, 50, 8, 4),
     "HSET 50x16": Row(_hset, 50, 16, 4),
     "ZADD 50x16": Row(_zadd, 50, 16, 4),
     "XADD 50x16": Row(_xadd, 50, 16, 2),
