@@ -5,7 +5,7 @@ have sent their commands again elsewhere. So these must not run here any more.
 
 - A node that is *cut off* becomes unready, and later closes all connections. Those that come
   afterwards are stopped by `rafter_kv.server.connection.gates`.
-- A shard that has *stood still* drops the input of the clients that have left meanwhile.
+- A shard that has *stood still* drops the input of the clients that have given up meanwhile.
 - If that took as long as a cut-off node waits, it drops all connections, since a paused machine
   misses the closes too. A shard that was computing has missed none, and keeps its clients.
 

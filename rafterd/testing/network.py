@@ -10,6 +10,7 @@ import asyncio
 import errno
 import os
 import socket
+import struct
 from collections import deque
 from collections.abc import Callable
 from typing import Any, NoReturn, Protocol, Self
@@ -25,7 +26,9 @@ KNOCK_SECONDS = 1.0
 
 WINDOW_BYTES = 256 << 10
 HIGH_BYTES = 64 << 10
-_ESTABLISHED, _CLOSE_WAIT = b"\x01", b"\x08"
+_ESTABLISHED, _CLOSE_WAIT = 1, 8
+_TCP_INFO = struct.Struct("=B43xI4xII")
+"""The state, and the milliseconds since the last sent data, received data and received segment."""
 Address = tuple[str, int]
 
 
@@ -55,9 +58,13 @@ class FakeSocket:
             self._transport.user_timeout_seconds = value / 1000
 
     def getsockopt(self, level: int, option: int, length: int = 0) -> bytes:
-        """Return the first byte of TCP_INFO, the state. Raises OSError for anything else."""
-        if (level, length) == (socket.IPPROTO_TCP, 1) and option == socket.TCP_INFO:
-            return _CLOSE_WAIT if self._transport.has_end_arrived else _ESTABLISHED
+        """Return the state and the times of TCP_INFO. Raises OSError for anything else."""
+        transport = self._transport
+        if (level, option) == (socket.IPPROTO_TCP, socket.TCP_INFO) and length <= _TCP_INFO.size:
+            state = _CLOSE_WAIT if transport.has_end_arrived else _ESTABLISHED
+            times = transport.sent_at, transport.received_at, transport.heard_at
+            now = transport.network.world.now
+            return _TCP_INFO.pack(state, *[int(1000 * (now - each)) for each in times])[:length]
         raise OSError("not available on a simulated socket")
 
     def fileno(self) -> int:
@@ -85,6 +92,8 @@ class SimTransport(asyncio.Transport):
         """Nothing arrives here any more."""
         self.has_end_arrived = False
         """Whether the end of the stream is here, read or not."""
+        self.sent_at = self.received_at = self.heard_at = network.world.now
+        """When data last left, when data last arrived, and when data or the end did."""
         self.arrives_at = 0.0
         """When the newest thing that was sent to here arrives: nothing overtakes it."""
         self.held: deque[bytes | None] = deque()
@@ -203,6 +212,7 @@ class SimTransport(asyncio.Transport):
             data = bytes(self._out[:room])
             del self._out[:room]
             self._on_the_way += len(data)
+            self.sent_at = self.network.world.now
             self.network.send(self, data)
         if self._is_writing_paused or self._out:
             self._mind_the_mark()
@@ -240,6 +250,9 @@ class SimTransport(asyncio.Transport):
         if self._is_lost or self.is_broken:
             return
         self._arrived.append(data)
+        if not self.has_end_arrived:
+            self.heard_at = self.network.world.now
+            self.received_at = self.received_at if data is None else self.heard_at
         self.has_end_arrived |= data is None
         if self.loop is not None and len(self._arrived) == 1:
             self.loop.call_soon(self._read)

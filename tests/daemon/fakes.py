@@ -19,7 +19,7 @@ from rafter_kv.data.commands.scan_walks import ScanWalks
 from rafter_kv.data.machine.keyed_machine import KeyedMachine
 from rafter_kv.data.state.transactions import Hold
 from rafter_kv.server.front_end.front_end import ClientRegistry
-from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, DropCause, ReplySlot
 from rafter_kv.server.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.server.front_end.message_hub import MessageHub
 from rafter_kv.server.script_effects.script_run import ScriptEnvironment
@@ -27,6 +27,7 @@ from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.multiraft.engine.interfaces import RoundScheduler
 from rafterd.multiraft.engine.replica import Replica
 
@@ -43,8 +44,10 @@ class FakeConnection(CommandSource):
         self._on_completed = on_completed
         self.has_given_up = False
 
-    def is_abandoned(self) -> bool:
-        return self.has_given_up
+    def may_drop(self, cause: DropCause, _answer_seconds: float = 0.0) -> bool:
+        if cause is DropCause.ABANDONED:
+            return self.has_given_up
+        return cause is DropCause.LONG_COMMAND
 
     def slot(self, count: int = 1) -> ReplySlot:
         """Make the slot for a chunk of commands."""
@@ -128,7 +131,8 @@ def script_environment(
         group_by_slot=group_by_slot(groups),
     )
     if router is not None:
-        front_end.submit, front_end.submit_together = router.submit, router.submit_together
+        front_end.submit = router.submit
+        front_end.submit_together = Rerouter(router, front_end.table).submit_together
     return ScriptEnvironment(front_end, 60.0, now_seconds, lambda _level, _text: None)
 
 

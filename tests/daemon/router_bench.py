@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from rafter_kv.data.machine.batch_rules import KV_RULES
-from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.server.front_end.in_flight.reply_slot import Replies, ReplySlot
+from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.leader.kv_group import KvService
 from rafterd.kv_service.router.kv_router import KvRouter
+from rafterd.kv_service.router.rerouter import Rerouter
 from rafterd.kv_service.router_errors import REPLIES
 from rafterd.multiraft.counters import GroupCounter, GroupState
 from rafterd.multiraft.routing.requests import Reply, ReplyStatus, Request, decode_request
@@ -126,6 +128,14 @@ class RouterBench:
             command = text.encode().split()
             self.router.submit(GROUP, command, command[0] != b"GET", slot, position)
         return slot
+
+    def submit_together(
+        self, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int = 0
+    ) -> None:
+        """Submit a transaction, without a round."""
+        Rerouter(self.router, initial_table(1)).submit_together(
+            GROUP, commands, is_write, slot, first
+        )
 
     def round(self) -> list[Sent]:
         """Run the rounds that are asked for; return what was sent."""

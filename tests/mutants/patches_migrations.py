@@ -37,8 +37,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.router.kv_router:KvRouter.end_drain",
-                "route.outstanding or route.queue.commands",
-                "route.queue.commands",
+                "route.outstanding or route.queue.count",
+                "route.queue.count",
             ),
         ),
         NO_FAULTS,

@@ -27,6 +27,7 @@ LOAD = "tests/sim/test_overload.py::test_"
 REFUSALS = "tests/sim/test_overload_refusals.py::test_"
 SCRIPTS = "tests/sim/test_script_loads.py::test_"
 SLOW = "tests/sim/test_overload_slow_commands.py::test_"
+UNSEEN = "tests/sim/test_unseen_drops.py::test_"
 WAITING = "tests/sim/test_waiting.py::test_"
 ACCEPTS = "tests/daemon/serving/connections/test_accept_queue.py::test_"
 BYSTANDERS = "tests/daemon/kv_service/router/test_bystanders.py::test_"
@@ -119,7 +120,7 @@ BATCHES = (
     rule(
         "batch-takes-whole-queue",
         "a batch takes commands whatever they cost",
-        (BATCH_PACE + "fitting", " and filled < 1.0", ""),
+        (BATCH_PACE + "fitting", " or filled >= 1.0", ""),
         LOAD + "a_queue_longer_than_the_timeout_leaves_no_outcome_in_doubt[one node]",
     ),
     rule(
@@ -169,8 +170,8 @@ LONG_WAITS = (
         "life-unnoticed",
         "commands time out while their leader works",
         (
-            ROUTING + "silence:silent_from_seconds",
-            "route.heard_seconds + route.timeout.seconds",
+            "rafterd.multiraft.routing.outbound:Route.idle_deadline_seconds",
+            "self.heard_seconds + self.timeout.seconds",
             "0.0",
         ),
         _BEHIND + "[write-3]",
@@ -215,18 +216,14 @@ LONG_WAITS = (
     rule(
         "paused-close-unnoticed",
         "a long pipeline is executed after its client has given up",
-        (CLIENT_WAIT + "is_abandoned", " or connection.is_reading_paused", ""),
+        (CLIENT_WAIT + "has_closed", "connection.is_reading_paused", "False"),
         WAITING + "a_pipeline_is_dropped_although_its_paused_socket_reports_no_close",
     ),
     rule(
-        "sender-waits-for-ever",
-        "clients that close at once let a queue grow without limit",
-        (
-            CLIENT_WAIT + "note_close",
-            "self._may_expire or not connection.is_loading",
-            "self._may_expire",
-        ),
-        WAITING + "commands_of_clients_that_close_at_once_wait_for_the_timeout",
+        "reset-senders-unbounded",
+        "clients that reset their connections at once let a queue grow without limit",
+        (CONNECTION + "connection:RespConnection.connection_lost", "has_commands = True", "pass"),
+        WAITING + "the_limit_of_connections_bounds_the_commands_of_clients_that_close_at_once",
     ),
     rule(
         "first-step-kept",
@@ -267,7 +264,7 @@ LONG_WAITS = (
     rule(
         "popped-element-refused",
         "a backlog refuses to put back an element that was popped for a closed connection",
-        (BACKLOG + "refuse_stale", "isinstance(each.source, MemoryHolder) and ", ""),
+        (BACKLOG + "_is_stale", " and may_drop(each, DropCause.BACKLOG)", ""),
         EVENTS + "an_element_that_was_popped_for_a_closed_connection_returns_behind_any_queue",
     ),
     rule(
@@ -290,7 +287,7 @@ CROSS_GROUP = (
     rule(
         "transaction-in-vain",
         "a cross-group transaction starts although its client will not wait for it",
-        (ROUND_PACE + "would_wait_in_vain", "= source.gives_up", "= False and source.gives_up"),
+        (ROUND_PACE + "would_wait_in_vain", "= source.may_drop", "= False and source.may_drop"),
         LOAD + "a_burst_is_served_at_capacity_and_ends[across groups]",
     ),
     rule(
@@ -317,7 +314,7 @@ EARLY_REFUSALS = (
     rule(
         "queued-in-vain",
         "a queued command is executed although its client will not wait for it",
-        (BACKLOG + "refuse_hopeless", "if True in verdicts.values():", "if False:"),
+        (BACKLOG + "shed_load", "return not is_begun and", "return False and"),
         REFUSALS + "a_long_pipeline_whose_client_waits_is_refused_before_its_timeout",
     ),
     rule(
@@ -345,13 +342,13 @@ EARLY_REFUSALS = (
     rule(
         "sweep-does-not-wait-for-close",
         "a client that sends and closes is refused in the queue",
-        (OVERLOAD + "client_wait:ClientWait.is_in_vain", "asked_seconds + CLOSE_SECONDS", "0"),
+        (CLIENT_WAIT + "_is_in_vain_at", "asked_seconds + CLOSE_SECONDS", "0"),
         REFUSALS + "a_client_with_a_short_timeout_has_time_to_close",
     ),
     rule(
         "silent-command-refused",
         "a command without a reply is refused, which its client cannot see",
-        (CONNECTION + "connection:RespConnection.gives_up_before", " and self._gets_replies()", ""),
+        (CLIENT_WAIT + "may_drop", "else connection.gets_replies()", "else True"),
         EVENTS + "a_command_without_a_reply_is_not_refused_early",
     ),
     rule(
@@ -435,9 +432,15 @@ FAILOVERS = (
         ABANDONED + "a_batch_that_the_old_leader_has_logged_runs_once_beside_an_abandoned_command",
     ),
     rule(
+        "prefix-broken",
+        "a closed client's write runs behind one that was refused",
+        (CONNECTION + "connection:RespConnection.note_failure", "if wait.is_dropped", "if True"),
+        UNSEEN + "nothing_runs_behind_the_refused_write_of_a_client_that_has_closed",
+    ),
+    rule(
         "abandoned-input-dispatched",
         "the held input of a client that has given up is executed",
-        (CONNECTION + "request_reader:RequestReader.resume", "connection.is_abandoned()", "False"),
+        (CONNECTION + "gates:_AbandonedGate.is_active", "connection.is_abandoned()", "False"),
         ABANDONED + "what_a_silent_leader_has_received_is_executed_but_nothing_behind_it",
     ),
     rule(
@@ -459,7 +462,7 @@ FAILOVERS = (
     rule(
         "abandoned-decision-sent-to-healthy-group",
         "a transaction that has waited for a participant commits for a client that has given up",
-        (ROUTER + "_ready_count", "elif route.main is None and", "elif False and"),
+        (ROUTER + "_ready_count", "route.main is None and is_abandoned", "False and is_abandoned"),
         ABANDONED + "a_dropped_transaction_leaves_no_lock_whichever_group_decides",
     ),
     rule(
@@ -475,17 +478,13 @@ FAILOVERS = (
     rule(
         "late-close-counts-as-abandoned",
         "a long pipeline is dropped because its paused socket has reported the close late",
-        (
-            OVERLOAD + "client_wait:ClientWait.note_close",
-            "_seconds, read_seconds)",
-            "_seconds, 1)",
-        ),
+        (CLIENT_WAIT + "note_close", "max(0.0, seconds)", "now_seconds - self._asked_seconds"),
         ABANDONED + "a_close_that_a_paused_socket_reports_late_drops_nothing",
     ),
     rule(
         "sender-counts-as-abandoned",
         "a client that sends and closes loses its commands in a failover",
-        (OVERLOAD + "client_wait:ClientWait.note_close", "if has_waited and", "if"),
+        (CLIENT_WAIT + "has_given_up", ">= TIMEOUT_SECONDS_MIN", ">= 0"),
         ABANDONED + "a_client_that_sends_and_closes_is_served",
     ),
 )

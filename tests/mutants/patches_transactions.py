@@ -182,7 +182,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.kv_route:KvRoute.is_being_recalled",
-                "last.wanted_attempt == last.attempt",
+                "state is BatchState.RECALLING or state is BatchState.RECALLED",
                 "False",
             ),
         ),

@@ -33,8 +33,10 @@ MOVES_SHARE = 0.25
 TRANSACTIONS_SHARE = 0.5
 """The share of current-version plans with transaction clients."""
 GATEWAYS_SHARE = 0.25
-"""The share of current-version plans with gateways, from GATEWAYS_FIRST_SEED on."""
-GATEWAYS_FIRST_SEED = 10_000
+"""The share of current-version plans with gateways, from LATER_FIRST_SEED on."""
+SENDERS_SHARE = 0.5
+"""The same for clients without replies, and those that close early."""
+LATER_FIRST_SEED = 10_000
 """Tests name seeds below it, whose runs must stay what they were."""
 GATEWAY_FAULTS = ("gateway crash", "gateway pause", "gateway cut")
 LEAD_SECONDS = 2.0
@@ -90,6 +92,8 @@ class Plan:
     """Whether most keys are Bloom filters."""
     has_readers: bool = False
     """Whether a crowd on one node reads keys of several groups, while another client sets them."""
+    has_senders: bool = False
+    """Whether further clients turn their replies off, or close early."""
     has_observers: bool = False
     """Whether transactions have one writer, and clients that keep reading its single keys."""
     moves_connections: bool = False
@@ -160,6 +164,7 @@ class Plan:
             f"{', searches' if self.has_searches else ''}"
             f"{', filters' if self.has_filters else ''}"
             f"{', readers' if self.has_readers else ''}"
+            f"{', senders' if self.has_senders else ''}"
             f"{f', {self.gateways} gateways' if self.gateways else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
@@ -293,11 +298,18 @@ def with_gateways(plan: Plan) -> Plan:
     )
 
 
-def with_share_of_gateways(plan: Plan, seed: int) -> Plan:
-    """Return the plan with gateways, if its seed is one of those that always have some."""
-    may_have = seed >= GATEWAYS_FIRST_SEED and not plan.starts_old
-    is_drawn = random.Random(plan.fault_seconds + 1).random() < GATEWAYS_SHARE
-    return with_gateways(plan) if may_have and is_drawn else plan
+def with_later_features(plan: Plan, seed: int) -> Plan:
+    """Return the plan with gateways or senders, if its seed is one of those that have them."""
+    if seed < LATER_FIRST_SEED or plan.starts_old:
+        return plan
+    own = random.Random(plan.fault_seconds + 1)
+    plan = with_gateways(plan) if own.random() < GATEWAYS_SHARE else plan
+    return with_senders(plan) if own.random() < SENDERS_SHARE else plan
+
+
+def with_senders(plan: Plan) -> Plan:
+    """Return a plan with clients that would not see an error."""
+    return dataclasses.replace(plan, starts_old=False, has_senders=True)
 
 
 def host_of(node: int) -> str:

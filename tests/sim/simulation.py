@@ -41,10 +41,11 @@ from tests.sim.mover import Mover
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.pipelines import Pipelines
-from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan, with_share_of_gateways
+from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan, with_later_features
 from tests.sim.readers import Readers
 from tests.sim.scripts import cancel_fibers
 from tests.sim.searchers import Searchers
+from tests.sim.senders import Senders
 from tests.sim.shards import SimMain
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
@@ -121,7 +122,7 @@ class Simulation:
         with determined_by(self.world):
             # All of it is gone when the world's reign ends, tasks of processes that live included.
             plan = make_plan(self.world.draw, self._kinds)
-            plan = self._change(with_share_of_gateways(plan, self.world.seed))
+            plan = self._change(with_later_features(plan, self.world.seed))
             result = Cluster(self.world, plan).run()
             cancel_fibers()
             return result
@@ -162,6 +163,7 @@ class Cluster:
         self._census: Census | None = None
         self._readers: Readers | None = None
         self._searchers: Searchers | None = None
+        self._senders: Senders | None = None
         self._mover = self._make_mover() if plan.has_moves else None
         self._transactors = self._make_transactors() if plan.has_transactions else None
 
@@ -195,6 +197,7 @@ class Cluster:
             self._transactors.begin()
         self._begin_searches()
         self._begin_readers()
+        self._begin_senders()
         migrator = self._begin_migrations() if plan.has_migrations else None
         world.run_until(max(world.now, LEAD_SECONDS * world.draw.random()))
         self.faults.start()
@@ -244,7 +247,7 @@ class Cluster:
         world, plan = self.world, self.plan
         for node in self.entrances.values():
             world.after(world.draw.uniform(0.0, 0.5), node.start)
-        if plan.has_migrations or plan.is_calm or plan.has_readers:
+        if plan.has_migrations or plan.is_calm or plan.has_readers or plan.has_senders:
             self._await_start()
         elif world.seed % 8:
             world.wait(DRAIN_SECONDS, lambda: not self._groups_without_leader())
@@ -273,6 +276,11 @@ class Cluster:
         if self.plan.has_readers:
             loop = self._make_loop("of readers")
             self._readers = Readers(self.world, loop, self.plan, self.entrances, self.workload.tags)
+
+    def _begin_senders(self) -> None:
+        if self.plan.has_senders:
+            loop = self._make_loop("of senders")
+            self._senders = Senders(self.world, loop, self.plan, self.entrances, self.workload.tags)
 
     def _race_handover(self) -> None:
         if self._pipelines is not None:
@@ -549,6 +557,10 @@ class Cluster:
             self._readers.finish(2 * DRAIN_SECONDS)
         if self._searchers is not None:
             self._searchers.finish(2 * DRAIN_SECONDS)
+        if self._senders is not None and self._is_level_raised:
+            live = self._live_groups()
+            tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
+            self._senders.finish(2 * DRAIN_SECONDS, tags)
 
     def _has_closed_pipelines(self) -> bool:
         """Return whether a server still works on a long pipeline whose client has closed."""

@@ -1,4 +1,4 @@
-"""A command waits while its client stays and its leader shows life. Silence ends the wait."""
+"""A command waits while its client stays and its leader shows life. The timeout ends an outage."""
 
 import pytest
 
@@ -7,6 +7,7 @@ from rafterd.kv_service.router import lanes
 from tests.sim.gateways import GATEWAY
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, make_long, script
 from tests.sim.scripted import ask, let_pass, scripted, send
+from tests.sim.test_standstill import Client
 
 TIMEOUT_SECONDS, PATIENCE_SECONDS, LONG_SECONDS = 4.0, 5.0, 7.0
 BUSY, IDLE = b"{b}n", b"{a}n"
@@ -150,8 +151,8 @@ def test_a_write_that_is_in_the_log_behind_a_long_command_gets_an_error_before_i
         assert count(cluster) == 1
 
 
-@pytest.mark.parametrize(("seconds", "executed"), [(3.0, 10), (LONG_SECONDS, 0)])
-def test_commands_of_clients_that_close_at_once_wait_for_the_timeout(seconds, executed):
+@pytest.mark.parametrize("seconds", [3.0, LONG_SECONDS])
+def test_commands_of_clients_that_close_at_once_outlast_the_timeout(seconds):
     with scripted(nodes=1) as cluster:
         owner, senders = begin(cluster, script(seconds)), Application(cluster, "sender")
         for _ in range(10):
@@ -159,7 +160,21 @@ def test_commands_of_clients_that_close_at_once_wait_for_the_timeout(seconds, ex
             let_pass(cluster, 0.01)
         owner.finish()
         let_pass(cluster, 0.5)
-        assert count(cluster) == executed
+        assert count(cluster) == 10
+
+
+@pytest.mark.parametrize("end", ["close", "abort"])
+def test_the_limit_of_connections_bounds_the_commands_of_clients_that_close_at_once(end):
+    with scripted(nodes=1, settings={"client.connections_max": 5}) as cluster:
+        owner = begin(cluster, script(LONG_SECONDS))
+        for _ in range(10):
+            client = Client(cluster, 1)
+            client.send(f"INCR {BUSY.decode()}")
+            let_pass(cluster, 0.01)
+            client._loop.enter(getattr(client._transport, end))
+        owner.finish()
+        let_pass(cluster, 0.5)
+        assert count(cluster) == 4
 
 
 def test_a_backlog_refuses_nobody_for_the_time_behind_a_long_command():

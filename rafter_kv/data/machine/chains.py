@@ -10,7 +10,7 @@ from typing import Final
 
 from rafter_kv.data.command_spec import NO_WAIT
 from rafter_kv.data.commands.table import DATA_COMMANDS
-from rafter_kv.data.machine.steps import TRANSACTION
+from rafter_kv.data.machine.steps import TRANSACTION, transaction_end
 from rafter_kv.data.state.databases import split_database
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
 
@@ -23,9 +23,9 @@ def chain_header(count: int) -> list[bytes]:
     return [TRANSACTION, b"%d" % count, CHAIN]
 
 
-def chain_length(marked: Arguments) -> int:
-    """Return the number of commands in the chain that this one heads; 0 if it heads none."""
-    return int(marked[1]) if len(marked) == 3 and marked[0] == TRANSACTION else 0
+def chain_end(marked: Arguments, position: int) -> int:
+    """Return the position behind the chain that a command heads, or else behind that command."""
+    return transaction_end(marked, position) if len(marked) == 3 else position + 1
 
 
 def must_block(marked: Arguments, result: Result) -> bool:

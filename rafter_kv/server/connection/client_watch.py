@@ -22,8 +22,9 @@ _CHECK_SECONDS: Final = 0.5
 """A full write buffer is checked at intervals that grow from the first to this."""
 _TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
 """From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
-_TCP_TIMES: Final = struct.Struct("=B43xI8xI")
-"""From the same: the state, and the milliseconds since the last sent data and received segment."""
+_TCP_TIMES: Final = struct.Struct("=B43xI4xII")
+"""From the same: the state, and the milliseconds since the last sent data, received data and
+received segment. The system knows them also for the time before the accept."""
 _TCP_ESTABLISHED: Final = b"\x01"
 _TCP_CLOSE_WAIT: Final = 8
 
@@ -182,12 +183,24 @@ class ClientWatch:
             return bool(poll.poll(0))
         return state != _TCP_ESTABLISHED
 
-    def is_stale(self, away_seconds: float) -> bool:
-        """See `ClientConnection.drop_if_stale`. The system knows what preceded the accept."""
-        state, sent_ms, heard_ms = self._tcp_info(_TCP_TIMES) or (0, 0, 0)
-        if state == _TCP_CLOSE_WAIT and sent_ms - heard_ms < 1000 * TIMEOUT_SECONDS_MIN:
-            return False  # it has sent and closed without waiting
-        return sent_ms >= 1000 * away_seconds or self.has_closed()
+    def unheard_seconds(self) -> float:
+        """Return the time since the client was last sent something; 0 if that is not known."""
+        return (self._tcp_info(_TCP_TIMES) or (0, 0))[1] / 1000
+
+    def wait_before_close(self) -> tuple[float, bool]:
+        """Return the time from the last request to the client's close, and whether it is exact.
+
+        It is an upper bound after a reset, which has no time, and with TLS, whose close is data
+        too. It is 0 if it is not known: on a Unix socket, and if the last segment may be the
+        acknowledgement of a reply.
+        """
+        state, sent_ms, received_ms, heard_ms = self._tcp_info(_TCP_TIMES) or (0, 0, 0, 0)
+        has_tls = self.transport.get_extra_info("ssl_object") is not None
+        asked_ms = max(sent_ms, received_ms) if has_tls else received_ms
+        seconds = max(0, asked_ms - (heard_ms if state == _TCP_CLOSE_WAIT else 0)) / 1000
+        if sent_ms < received_ms and seconds >= TIMEOUT_SECONDS_MIN:
+            return 0.0, False
+        return seconds, state == _TCP_CLOSE_WAIT and not has_tls
 
     def _socket(self) -> socket.socket:
         found: socket.socket = self.transport.get_extra_info("socket")

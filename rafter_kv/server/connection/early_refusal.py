@@ -43,9 +43,8 @@ def early_refusal(connection: ClientConnection, commands: list[list[bytes]]) -> 
     group = connection.groups.group_by_slot[slot_of(keys[0])]
     front_end = connection.front_end
     turns, now_seconds = front_end.messages.turns, front_end.slices.now_seconds()
-    if not front_end.clients.overload.would_wait_in_vain(
-        group, len(inner), connection.gives_up_before, turns, now_seconds
-    ):
+    overload = front_end.clients.overload
+    if not overload.would_wait_in_vain(group, len(inner), connection, turns, now_seconds):
         return None
     if is_transaction:
         replies = b"+OK\r\n" + b"+QUEUED\r\n" * len(inner) + _LINE

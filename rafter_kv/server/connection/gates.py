@@ -68,7 +68,35 @@ class _PermissionGate(Gate):
         connection.call_later(0.0, hold.end)
 
 
-class _CutOffGate(Gate):
+class _ClosingGate(Gate):
+    """Closes the connection after a delay, if it is still active then."""
+
+    def __init__(self, reason: WaitReason, delay_seconds: float) -> None:
+        super().__init__(reason)
+        self._delay_seconds = delay_seconds
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.call_later(self._delay_seconds, partial(self._close, connection, hold))
+
+    def _close(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        if self.is_active(connection):
+            connection.close_after_replies()
+        else:
+            hold.end()
+
+
+class _AbandonedGate(_ClosingGate):
+    """Drops the input of a client that has given up. CLIENT REPLY may yet show that it has not."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.is_abandoned()
+
+    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:  # noqa: ARG002
+        words = [word.upper() for word in commands[0][:2]]
+        return take_from(commands, int(words == [b"CLIENT", b"REPLY"]))
+
+
+class _CutOffGate(_ClosingGate):
     """At a node that is cut off from its cluster, the connection closes without a reply.
 
     Clients reconnect after that, and a load balancer then sends them to another node. After an
@@ -88,17 +116,6 @@ class _CutOffGate(Gate):
             ):
                 return take_from(commands, position)
         return []
-
-    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
-        connection.call_later(
-            _CLOSE_SECONDS, partial(self._close_unless_rejoined, connection, hold)
-        )
-
-    def _close_unless_rejoined(self, connection: ClientConnection, hold: ConnectionHold) -> None:
-        if self.is_active(connection):
-            connection.close_after_replies()
-        else:
-            hold.end()
 
 
 class _LoadingGate(Gate):
@@ -148,8 +165,9 @@ class _LevelGate(Gate):
 
 
 GATES: Final[list[Gate]] = [
+    _AbandonedGate(WaitReason.TURN, 0.0),
     _PermissionGate(WaitReason.TURN),
-    _CutOffGate(WaitReason.CUT_OFF),
+    _CutOffGate(WaitReason.CUT_OFF, _CLOSE_SECONDS),
     _LoadingGate(WaitReason.TURN),
     _PauseGate(WaitReason.CLIENT_PAUSE),
     _LevelGate(WaitReason.FEATURE_LEVEL),

@@ -306,7 +306,7 @@ def _submit_large(
         split = yield from splitting(spec, command, table)
         if front_end.table is table:
             break
-    if slot.is_abandoned():  # the commands before it may have been dropped meanwhile
+    if slot.connection.is_abandoned():  # the commands before it may have been dropped meanwhile
         deliver((slot,), (position,), (ABANDONED,))
     elif len(split.by_group) > 1 and _becomes_transaction(spec, slot):
         slot.connection.execute_alone(slot, position, command)

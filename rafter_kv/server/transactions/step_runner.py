@@ -11,7 +11,7 @@ from rafter_kv.data.commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data.commands.table import DATA_COMMANDS
 from rafter_kv.data.lua_runtime.runtime import ScriptStopped
 from rafter_kv.data.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.data.machine.steps import TRANSACTION
+from rafter_kv.data.machine.steps import TRANSACTION, transaction_end
 from rafter_kv.data.script_requests import LOCKED_KEYS_MAX, REPORTS_CALLS, REPORTS_READS, RUN
 from rafter_kv.data.search.protocol import OBSTRUCTING
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
@@ -82,7 +82,7 @@ class StepRunner:
         try:
             for at, step in enumerate(steps):
                 if step.command[0] == TRANSACTION:
-                    block, results[at] = steps[at + 1 : at + 1 + int(step.command[1])], OK
+                    block, results[at] = steps[at + 1 : transaction_end(step.command, at)], OK
                     if _lack_memory(data, block):
                         results[at : at + 1 + len(block)] = [_NO_MEMORY] * (1 + len(block))
                 elif results[at] is None:

@@ -1,8 +1,7 @@
 """The request timeout of a router, from which the deadlines of its commands start.
 
-A command has one deadline. Its `CommandQueue` holds it while the command waits, and its
-`OutboundBatch` while it is in flight. It passes from one to the other, and to another route, with
-the command. Commands that share a batch share the deadline of the first.
+Each `Submission` has a deadline, which it keeps when it moves to another queue. A batch starts with
+that of its first submission. Nothing times out before `Route.idle_deadline_seconds`.
 
 The engine extends a deadline in four cases: a request is large (`OutboundBatch.note_posted`), a
 keepalive or page of its reply arrives (`Router._page_arrived`), that reply queues behind a long one

@@ -105,7 +105,7 @@ def test_reads_stay_limited_if_their_batch_is_cut_short(batches_max, write_bytes
     for at in range(read_count):
         bench.router.submit(GROUP, [b"HGETALL", b"large"], False, reads, at)
     bench.submit(write + "w" * 4 * write_bytes, connection=Client())
-    bench.router.submit_together(GROUP, [[b"GET", b"small"]] * 2, False, Client().slot(2), 0)
+    bench.submit_together([[b"GET", b"small"]] * 2, False, Client().slot(2))
     first = bench.round()[0]
     assert 10 < len(first.commands) < read_count
     results = [within_limit(first.request, VALUES[b"large"], at) for at in range(1, 11)]
@@ -117,7 +117,7 @@ def test_reads_stay_limited_if_their_batch_has_the_most_commands():
     bench.lead(2, 1)
     bench.submit(*["GET small"] * (BATCH_COMMANDS_MAX - 10), connection=Client())
     bench.submit(*["GET large"] * 20, connection=Client(has_room=False))
-    bench.router.submit_together(GROUP, [[b"GET", b"small"]] * 2, False, Client().slot(2), 0)
+    bench.submit_together([[b"GET", b"small"]] * 2, False, Client().slot(2))
     first = bench.round()[0]
     assert len(first.commands) == BATCH_COMMANDS_MAX
     last = range(BATCH_COMMANDS_MAX - 10, BATCH_COMMANDS_MAX)
@@ -127,7 +127,7 @@ def test_reads_stay_limited_if_their_batch_has_the_most_commands():
 
 def test_a_transaction_is_repeated_whole(bench):
     slot = Client().slot(2)
-    bench.router.submit_together(GROUP, [[b"GET", b"small"], [b"GET", b"large"]], False, slot, 0)
+    bench.submit_together([[b"GET", b"small"], [b"GET", b"large"]], False, slot)
     assert serve(bench) == ["GET small", "GET large"] * 2
     assert slot.replies == [b"v", VALUES[b"large"]]
 

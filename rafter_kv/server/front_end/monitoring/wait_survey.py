@@ -3,11 +3,10 @@
 from collections.abc import Callable
 from typing import Final, final
 
-from rafter_core.sessions.completion import Completion
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 
 COMMANDS_MAX: Final = 32_768
-"""A survey looks at this many commands, which takes a few milliseconds."""
+"""A survey looks at this many requests, which takes a few milliseconds."""
 
 
 @final
@@ -32,15 +31,14 @@ class WaitSurvey:
         if known is None or (known is not reason and reason.value < known.value):
             self._reasons[source] = reason
 
-    def add_commands(self, slots: list[Completion], reason: WaitReason) -> None:
-        """Record the reason of commands, given the slot of each, within `COMMANDS_MAX`."""
-        count = max(0, min(len(slots), COMMANDS_MAX - self.cost))
-        cost = self.cost + count
-        for slot in set(slots[:count]):
-            self.add(slot.source, reason)
+    def add_commands(self, sources: list[object], count: int, reason: WaitReason) -> None:
+        """Record the reason of `count` requests, given the sources of those that fit its cost."""
+        cost = self.cost + len(sources)
+        for source in set(sources):
+            self.add(source, reason)
         self.cost = cost
-        if len(slots) - count > self._skipped_count:
-            self._skipped, self._skipped_count = reason, len(slots) - count
+        if count - len(sources) > self._skipped_count:
+            self._skipped, self._skipped_count = reason, count - len(sources)
 
     def reason_of(self, source: object, own: list[WaitReason]) -> WaitReason:
         """Return what a connection waits for, given its `wait_reasons`, which must not be empty.

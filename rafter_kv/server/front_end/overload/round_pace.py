@@ -6,7 +6,7 @@ commits then get fewer members, so that the remaining clients are answered in ti
 
 from typing import Final, final
 
-from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource
+from rafter_kv.server.front_end.in_flight.reply_slot import CommandSource, DropCause
 from rafter_kv.server.front_end.overload.script_costs import ScriptCosts
 
 INTERACTIVE_MEMBERS_MAX: Final = 64
@@ -45,7 +45,7 @@ class RoundPace:
         self, source: CommandSource, commit_seconds: float, now_seconds: float
     ) -> bool:
         """Return whether a client would give up during a commit. A yes counts as a refusal."""
-        is_in_vain = source.gives_up_before(now_seconds + commit_seconds)
+        is_in_vain = source.may_drop(DropCause.LOAD_SHEDDING, now_seconds + commit_seconds)
         if is_in_vain:
             self._refused_seconds = now_seconds
         return is_in_vain

@@ -27,7 +27,7 @@ def test_batches_after_the_last_pop_are_not_repeated() -> None:
     bench.round()
     bench.send("SET a 1")
     (again,) = take_over(bench.router._routes[GROUP], 1, 7, 0.0).outstanding
-    assert (again.ticket, again.batch.commands, again.slots) == (8, [POP], [pop])
+    assert (again.ticket, again.batch.commands, again.pending_replies()) == (8, [POP], [pop])
 
 
 def test_only_the_pop_is_repeated_under_the_old_numbers() -> None:

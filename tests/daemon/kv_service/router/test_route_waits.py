@@ -51,7 +51,8 @@ def test_a_standing_queue_is_overload_until_one_command_stops_the_answers():
 @pytest.mark.slow
 def test_the_end_of_a_long_queue_gets_its_reason_without_being_visited():
     bench, last = RouterBench(), FakeConnection()
-    bench.submit(*["GET a"] * (COMMANDS_MAX + 10))
+    for _ in range(COMMANDS_MAX + 10):
+        bench.submit("GET a")
     bench.submit("GET a", connection=last)
     assert WaitSurvey([bench.router.report_waits]).cost == COMMANDS_MAX
     assert reason(bench, last) is WaitReason.NO_LEADER

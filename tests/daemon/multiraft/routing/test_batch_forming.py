@@ -7,7 +7,6 @@ import pytest
 from rafter_kv.data.machine.steps import TRANSACTION
 from rafter_kv.server.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_transport.framing import MESSAGE_BYTES
-from rafterd.kv_service.router.kv_router import between_transactions
 from rafterd.multiraft.routing.batch_forming import (
     BATCH_BYTES_MAX,
     BATCH_COMMANDS_MAX,
@@ -17,6 +16,7 @@ from rafterd.multiraft.routing.batch_forming import (
 from rafterd.multiraft.routing.outbound import Route
 from rafterd.multiraft.routing.request_timeout import RequestTimeout
 from rafterd.multiraft.routing.router import UNITS_OUTSTANDING_MAX
+from rafterd.multiraft.routing.submission import ATOMIC, Submission
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
     GROUP,
@@ -35,7 +35,7 @@ def test_commands_submitted_together_are_a_batch_of_their_own_however_large() ->
     count = BATCH_COMMANDS_MAX // 2
     gather = Gather(bench.connection.slot(), 0, count + 1, combine_sum, is_write=True)
     parts = [[b"DEL", b"k" * (BATCH_BYTES_MAX // 1024)]] * count
-    bench.router.submit_together(GROUP, parts, True, gather, 1)
+    bench.submit_together(parts, True, gather, 1)
     later = bench.submit("SET b 1", "SET c 1")
     before, together = bench.round()
     assert before.commands == [[b"SET", b"a", b"1"]]
@@ -52,7 +52,7 @@ def test_more_batches_are_in_flight_while_there_are_transactions() -> None:
     bench = leading()
     slots = [bench.connection.slot() for _ in range(UNITS_OUTSTANDING_MAX + 5)]
     for slot in slots:
-        bench.router.submit_together(GROUP, [[b"SET", b"a", b"1"]], True, slot, 0)
+        bench.submit_together([[b"SET", b"a", b"1"]], True, slot)
     sent = bench.round()
     assert numbers(sent) == [*range(1, UNITS_OUTSTANDING_MAX + 1)]
     for each in sent:
@@ -98,14 +98,16 @@ def test_a_batch_boundary_never_divides_a_small_transaction(
     before: int, size: int, expected: list[int]
 ) -> None:
     transaction = [[TRANSACTION, b"3"], *[[b"INCR", b"a"]] * 3]
-    commands = [*[[b"INCR", b"b"]] * before, *transaction, *transaction, [b"INCR", b"c"]]
     route = Route(GROUP, (1,), 1, 7, RequestTimeout(1.0, lambda: 0.0))
     slot = FakeConnection().slot()
-    for command in commands:
-        route.queue.add(command, True, slot, 0)
+    for position in range(before):
+        route.queue.add([b"INCR", b"b"], True, slot, position)
+    for _ in range(2):
+        route.queue.append(Submission([*transaction], True, slot, 0, ATOMIC))
+    route.queue.add([b"INCR", b"c"], True, slot, 0)
     sizes = []
-    while route.queue.commands:
-        sizes.append(len(form_batch(route, 1, size, between_transactions).slots))
+    while route.queue.count:
+        sizes.append(form_batch(route, 1, size).count)
     assert sizes == expected
 
 
@@ -113,10 +115,11 @@ def test_a_cut_by_size_divides_no_small_transaction() -> None:
     large = [b"SET", b"a", b"x" * (MESSAGE_BYTES * 2 // 3)]
     bench = RouterBench(batches_max=1)
     bench.lead(2, 5)
-    commands = [large, [TRANSACTION, b"3"], large, *[[b"INCR", b"a"]] * 2, large, large]
-    slot = bench.connection.slot(len(commands))
-    for position, command in enumerate(commands):
-        bench.router.submit(GROUP, [*command], True, slot, position)
+    slot = bench.connection.slot(7)
+    bench.router.submit(GROUP, large, True, slot, 0)
+    bench.submit_together([[TRANSACTION, b"3"], large, *[[b"INCR", b"a"]] * 2], True, slot, 1)
+    for position in (5, 6):
+        bench.router.submit(GROUP, large, True, slot, position)
     assert [len(sent.commands) for sent in bench.round()] == [1, 5, 1]
 
 
@@ -199,7 +202,7 @@ def test_a_long_unit_is_packed_in_several_rounds_and_keeps_its_place(last: bytes
     part = [b"SADD", b"k", *[b"%d" % number for number in range(254)]]
     parts = [*[part] * 200, [b"SADD", b"k", last]]
     gather = Gather(bench.connection.slot(), 0, len(parts), combine_sum, is_write=True)
-    bench.router.submit_together(GROUP, parts, True, gather, 0)
+    bench.submit_together(parts, True, gather)
     bench.submit("SET b 1")
     ticket = bench.router.newest_ticket
     for _ in range(5):

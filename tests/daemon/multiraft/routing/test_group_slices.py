@@ -19,6 +19,7 @@ from rafterd.multiraft.routing.requests import (
     decode_reply,
     encode_reply,
 )
+from rafterd.multiraft.routing.submission import PLAIN, Submission
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.service_bench import DONE, B, Bench
 
@@ -97,12 +98,12 @@ def _with_long_list() -> Bench:
 
 def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[Any]:
     """Return the results that a router makes of all pieces of one answer."""
+    commands = [[b"PING"]] * count
     outbound = OutboundBatch(
         Route(1, (1,), 1, 1, RequestTimeout(1.0, lambda: 0.0)),
         1,
-        Batch(1, 1, 1, 1, []),
-        [FakeConnection().slot()] * count,
-        [],
+        Batch(1, 1, 1, 1, commands),
+        [Submission(commands, True, FakeConnection().slot(), 0, PLAIN)],
         0.0,
     )
     pieces = [reply for owner, reply in replies if owner == name]

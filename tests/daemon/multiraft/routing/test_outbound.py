@@ -3,12 +3,12 @@ from __future__ import annotations
 import pytest
 
 from rafter_core.sessions.batch import Batch
-from rafter_core.sessions.completion import Completion
 from rafterd.multiraft.routing.outbound import OutboundBatch, Route
 from rafterd.multiraft.routing.request_timeout import RequestTimeout
+from rafterd.multiraft.routing.submission import PLAIN, Submission
 from tests.daemon.fakes import FakeConnection
 
-ME, YOU = FakeConnection(), FakeConnection()
+ME = FakeConnection()
 
 
 def route_of() -> Route:
@@ -23,8 +23,11 @@ def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> Outb
         positions = None
     sequence = 0 if positions == [] else 1
     batch = Batch(1, 77, sequence, 1, words, positions)
-    slots: list[Completion] = [connection.slot() for connection, _ in commands]
-    made = OutboundBatch(route_of(), 1, batch, slots, [0] * len(slots), 9.0)
+    items = [
+        Submission([command], command[0] != b"GET", connection.slot(), 0, PLAIN)
+        for command, (connection, _) in zip(words, commands, strict=True)
+    ]
+    made = OutboundBatch(route_of(), 1, batch, items, 9.0)
     made.unresolved = unresolved
     return made
 
@@ -32,7 +35,8 @@ def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> Outb
 def test_an_extension_never_shortens_a_deadline() -> None:
     now = [0.0]
     route = Route(1, (1,), 1, 77, RequestTimeout(5.0, lambda: now[0]))
-    batch = OutboundBatch(route, 1, Batch(1, 77, 0, 1, [[b"GET", b"k"]], []), [ME.slot()], [0], 9.0)
+    batch = outbound((ME, "GET k"))
+    batch.route = route
     batch.extend_deadline()
     assert batch.deadline_seconds == 9.0
     now[0] = 6.0
@@ -46,12 +50,6 @@ def test_a_large_request_gets_time_to_be_decoded() -> None:
         batch.attempt = attempt
         batch.note_posted([bytes((16 << 20) - 64)], 0.0)
         assert batch.deadline_seconds == 9.0 + 2
-
-
-def test_a_batch_that_is_taken_apart_keeps_its_writes_and_its_deadline() -> None:
-    queue = outbound((ME, "GET a"), (YOU, "SET a 1")).as_queue()
-    assert queue.commands == [[b"GET", b"a"], [b"SET", b"a", b"1"]]
-    assert (queue.write_positions(2), queue.deadline_seconds) == ([1], 9.0)
 
 
 def test_the_first_outstanding_write_is_not_acknowledged() -> None:

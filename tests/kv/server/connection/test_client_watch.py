@@ -7,7 +7,6 @@ import contextlib
 import socket
 import struct
 from collections.abc import Callable, Iterator
-from math import inf
 from types import SimpleNamespace
 from typing import cast
 
@@ -235,40 +234,56 @@ def test_a_close_is_seen_behind_unread_input(family: socket.AddressFamily) -> No
             assert watch.has_closed()
 
 
-OPEN, RESET, CLOSED = 1, 7, 8
+RESET, CLOSED = 7, 8
 
 
-def is_stale_by(stream, away_seconds):
-    client = Client(idle_seconds=0)
-    with client.own_end, client.far_end:
-        client.get_extra_info = lambda _name: stream
-        return client.watch().is_stale(away_seconds)
+def watch_on(stream, *, has_tls=False):
+    extra = {"socket": stream, "ssl_object": object() if has_tls else None}
+    return ClientWatch(RespConnection(FakeFrontEnd()), asyncio.Transport(extra), None)
 
 
 @pytest.mark.parametrize(
-    ("state", "sent_ms", "heard_ms", "away_seconds", "is_stale"),
+    ("state", "sent_ms", "received_ms", "heard_ms", "has_tls", "wait"),
     [
-        (OPEN, 9000, 9000, inf, False),
-        (OPEN, 9000, 9000, 5.8, True),
-        (OPEN, 5000, 5000, 5.8, False),
-        (CLOSED, 3000, 1000, inf, True),
-        (CLOSED, 9000, 8990, 5.8, False),
-        (RESET, 3000, 3000, inf, True),
+        pytest.param(CLOSED, 9000, 3000, 1000, False, (2.0, True), id="timeout"),
+        pytest.param(CLOSED, 9000, 1000, 990, False, (0.01, True), id="long after the last reply"),
+        pytest.param(CLOSED, 500, 1000, 990, False, (0.01, True), id="answered after the close"),
+        pytest.param(CLOSED, 500, 1000, 490, False, (0.0, False), id="reply acknowledged"),
+        pytest.param(CLOSED, 3000, 1000, 1000, True, (2.0, False), id="TLS"),
+        pytest.param(RESET, 9000, 3000, 3000, False, (3.0, False), id="reset"),
     ],
 )
-def test_a_client_is_stale_if_it_has_left_after_waiting_or_has_heard_nothing_for_long(
-    state, sent_ms, heard_ms, away_seconds, is_stale
+def test_the_wait_before_a_close_counts_from_the_last_request(
+    state, sent_ms, received_ms, heard_ms, has_tls, wait
 ):
-    info = struct.pack("=B43xI8xI", state, sent_ms, heard_ms)
+    info = struct.pack("=B43xI4xII", state, sent_ms, received_ms, heard_ms)
     stream = SimpleNamespace(getsockopt=lambda _level, _option, size: info[:size])
-    assert is_stale_by(stream, away_seconds) == is_stale
+    assert watch_on(stream, has_tls=has_tls).wait_before_close() == wait
 
 
-def test_the_system_reports_how_long_an_open_connection_has_heard_nothing():
+def test_the_wait_of_a_unix_client_is_not_known():
+    own_end, far_end = socket.socketpair()
+    with own_end, far_end:
+        assert watch_on(own_end).wait_before_close() == (0.0, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_waited", [False, True])
+def test_the_system_tells_a_timeout_from_a_close_behind_the_request(has_waited):
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        socket.create_connection(listener.getsockname()),
+        socket.create_connection(listener.getsockname()) as far_end,
         listener.accept()[0] as stream,
     ):
-        wait_for(lambda: is_stale_by(stream, 0.05))
-        assert not is_stale_by(stream, 3600.0)
+        watch = watch_on(stream)
+        # With the cork, the request and the close are one segment, however busy the machine is.
+        far_end.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, not has_waited)
+        wait_for(lambda: watch.unheard_seconds() >= 0.25)
+        far_end.sendall(b"PING\r\n")
+        if has_waited:
+            asked_seconds = watch.unheard_seconds()
+            wait_for(lambda: watch.unheard_seconds() >= asked_seconds + 0.25)
+        far_end.close()
+        wait_for(watch.has_closed)
+        seconds, is_exact = watch.wait_before_close()
+        assert (seconds >= 0.2, is_exact) == (has_waited, True)

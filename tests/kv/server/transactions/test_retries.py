@@ -9,6 +9,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.data.machine.steps import ABORTED, DECIDE, NOT_STARTED, TRY_AGAIN
 from rafter_kv.data.script_requests import OPEN
+from rafter_kv.server.front_end.in_flight.reply_slot import DropCause
 from rafter_kv.server.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.server.front_end.overload.control import ABANDONED, OVERLOADED
 from rafter_kv.server.transactions.contention import ContentionQueue, Member, Round
@@ -55,8 +56,8 @@ def test_a_read_takes_no_locks_after_its_group_was_silent(waited_seconds, reply)
 
 def test_a_dropped_commit_counts_as_load_so_that_impatient_clients_are_refused() -> None:
     class Impatient(FakeConnection):
-        def gives_up_before(self, _answer_seconds: float, /) -> bool:
-            return True
+        def may_drop(self, cause: DropCause, _answer_seconds: float = 0.0) -> bool:
+            return cause is DropCause.LOAD_SHEDDING
 
     turns: list[Any] = []
     rounds: list[Round] = []
