@@ -22,7 +22,7 @@ from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
 from rafter_transport.link import SocketLink
 from rafter_transport.liveness import KEEPALIVE
 from rafter_transport.names import Resolver
-from rafter_transport.registry import Registry
+from rafter_transport.registry import LOGIN, Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
 
 FAILURES = (OSError, HandshakeError, UnicodeError)
@@ -82,7 +82,7 @@ async def dial(
             async with asyncio.timeout(limits.handshake_seconds):
                 if tls is not None:
                     await attempt.secure(tls, node)
-                remote = await attempt.shake_hands(hello._replace(lane=lane))
+                remote = await attempt.shake_hands(hello._replace(lane=lane), registry, node, shard)
         except TimeoutError:
             raise TimeoutError(f"{attempt.address} did not answer the handshake in time") from None
         refusal = check(hello, remote, expected=(node, shard)) or registry.check(remote)
@@ -150,13 +150,21 @@ class _Attempt:
         if refusal is not None:
             raise TlsRefusedError(refusal.text)
 
-    async def shake_hands(self, hello: Hello) -> Hello:
-        """Send our hello and return the peer's answer, which is not checked yet."""
+    async def shake_hands(self, hello: Hello, registry: Registry, node: int, shard: int) -> Hello:
+        """Send our hello, and a login if asked. Return the answer, which is not checked yet."""
         self.link.send(encode_hello(hello))
         hint = (
             "" if self.link.peer_certificate() else " (does it need TLS? see peer.tls_certificate)"
         )
         await self._wait_for(self._answer, f"during the handshake{hint}")
+        try:
+            return decode_answer(self._answer.result())
+        except HandshakeRefusedError as error:
+            if error.code != LOGIN:
+                raise
+            self._answer = self._answer.get_loop().create_future()
+            self.link.send(registry.make_login(f"{node} {shard} {error.refusal.text}".encode()))
+        await self._wait_for(self._answer, "during the login")
         return decode_answer(self._answer.result())
 
     def loss(self, stage: str) -> Exception:

@@ -6,6 +6,7 @@ import codecs
 import os
 import secrets
 import stat
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -19,6 +20,9 @@ from rafter_transport.tls import is_exposed
 from rafterd.config.schema import PASSWORD_KEYS, Config
 
 FILE_BYTES_MAX: Final = 1 << 20
+LOGIN_ADVICE: Final = (
+    "set RAFTERCLI_USER and RAFTERCLI_PASSWORD to those of a user with +rafter.node|gateway"
+)
 
 
 class SecretFileError(Exception):
@@ -82,6 +86,12 @@ def with_password(config: Config, *, reader: int | None = None) -> Config:
         return config
     client = msgspec.structs.replace(config.client, **passwords)
     return msgspec.structs.replace(config, client=client)
+
+
+def own_login(config: Config, environment: Mapping[str, str]) -> tuple[bytes, bytes]:
+    """Return the user and the password with which this process logs in. Both may be empty."""
+    password = environment.get("RAFTERCLI_PASSWORD", config.client.requirepass)
+    return os.fsencode(environment.get("RAFTERCLI_USER", "")), os.fsencode(password)
 
 
 def _read(key: str, path: str, reader: int | None) -> str:

@@ -18,6 +18,7 @@ from rafter_transport.peer_log import PeerLog
 from rafterd import __version__
 from rafterd.config.inherited import INHERITED_KEYS
 from rafterd.config.schema import Config
+from rafterd.config.secret_file import LOGIN_ADVICE
 from rafterd.multiraft.address import Address
 from rafterd.supervisor.join import JoinError, admin_client, join_errors
 
@@ -26,9 +27,6 @@ logger = logging.getLogger(f"rafter.{__name__}")
 ANSWER_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 0.25
 _DENIALS: Final = ("NOAUTH", "WRONGPASS", "NOPERM", "DENIED")
-_DENIED: Final = (
-    "set RAFTERCLI_USER and RAFTERCLI_PASSWORD to those of a user with +rafter.node|gateway"
-)
 
 
 class Invitation(NamedTuple):
@@ -61,7 +59,7 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
                 return answer
             code = answer.code if isinstance(answer, ServerError) else type(answer).__name__
             (denying.add if code in _DENIALS else denying.discard)(endpoint)
-            reason = f"{answer}; {_DENIED}" if code in _DENIALS else str(answer)
+            reason = f"{answer}; {LOGIN_ADVICE}" if code in _DENIALS else str(answer)
             if len(denying) == len(clients):
                 raise JoinError(f"{endpoint}: {reason}")
             log.report(endpoint, code, LogEvent("gateway waits", endpoint=endpoint, reason=reason))

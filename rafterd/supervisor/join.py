@@ -28,6 +28,7 @@ from rafterd.config.schema import Config
 from rafterd.config.secret_file import (
     PasswordError,
     SecretFileError,
+    own_login,
     with_password,
     write_secret_file,
 )
@@ -120,11 +121,11 @@ def admin_client(
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> Client:
     """Return a client with the variables of rafter-cli, or else the node's own credentials."""
-    settings, own = Settings(), with_password(config).client
+    settings, own = Settings(), config.client
     settings.endpoints = parse_servers(str(target))[0]
     settings.timeout_seconds = timeout_seconds
-    settings.user = os.fsencode(environment.get("RAFTERCLI_USER", ""))
-    settings.password = os.fsencode(environment.get("RAFTERCLI_PASSWORD", own.requirepass)) or None
+    settings.user, password = own_login(with_password(config), environment)
+    settings.password = password or None
     settings.tls = own.has_tls
     authority = config.peer.tls_ca if own.has_tls else None
     settings.tls_cacert = environment.get("RAFTERCLI_CACERT", authority)

@@ -12,10 +12,17 @@ import pytest
 from rafter_core.features import FEATURE_LEVEL
 from rafter_transport import Channel, Limits, Registry
 from rafter_transport.dial import dial
-from rafter_transport.handshake import HandshakeRefusedError, Lane, decode_answer, encode_hello
+from rafter_transport.handshake import (
+    HandshakeRefusedError,
+    Lane,
+    Refusal,
+    decode_answer,
+    encode_hello,
+)
 from rafter_transport.limits import GUEST_BACKLOG_BYTES
+from rafter_transport.listener import CheckLogin
 from rafter_transport.liveness import KEEPALIVE
-from rafter_transport.registry import NodeInfo
+from rafter_transport.registry import LOGIN, NodeInfo
 from rafter_transport.tls import GUEST, PeerTls
 from tests.support.waiting import until
 from tests.transport.support import (
@@ -35,9 +42,19 @@ Nodes = dict[int, tuple[str, int]]
 hello_of = functools.partial(make_hello, feature_level=FEATURE_LEVEL)
 
 
-def node_of(nodes: Nodes, shard: int = 0, shards: int = 1, **more: Any) -> Peer:
+def admit_all(_challenge: bytes, _login: bytes) -> None:
+    return None
+
+
+def admit_echo(challenge: bytes, login: bytes) -> Refusal | None:
+    return None if login == b"echo " + challenge else Refusal(LOGIN, "wrong login")
+
+
+def node_of(
+    nodes: Nodes, shard: int = 0, shards: int = 1, check_login: CheckLogin = admit_all, **more: Any
+) -> Peer:
     node = Peer(hello_of(1, shard, shards, feature_level=FEATURE_LEVEL + 1), nodes, **more)
-    node.exchanger.serve_guests([Channel.REQUEST])
+    node.exchanger.serve_guests([Channel.REQUEST], check_login)
     return node
 
 
@@ -132,6 +149,81 @@ def test_a_guest_that_connects_again_replaces_its_connection() -> None:
     run("uvloop", main())
 
 
+async def challenged(node: Peer, **changes: Any) -> tuple[RawPeer, bytes]:
+    """Send the hello of a guest; return its connection, and the login that `admit_echo` wants."""
+    raw = await RawPeer.dial(node.port)
+    raw.write(encode_hello(hello_of(ID, lane=Lane.GUEST, **changes)))
+    with pytest.raises(HandshakeRefusedError, match=r"if it runs rafter 0\.9\.0, upgrade") as asked:
+        decode_answer(await raw.read())
+    return raw, b"echo 1 0 " + asked.value.refusal.text.encode()
+
+
+def test_a_guest_logs_in_at_each_shard_and_both_sides_report_a_wrong_login() -> None:
+    async def main() -> None:
+        nodes = addresses(1, shards=2)
+        async with (
+            node_of(nodes, 0, 2, admit_echo) as first,
+            node_of(nodes, 1, 2, admit_echo) as second,
+            guest_of(nodes) as guest,
+        ):
+            with LogRecorder() as log:
+                await log.until('address=127.0.0.1 reason="wrong login"')
+                await log.until("refused by the peer: wrong login")
+            assert not first.exchanger.guests
+            assert not guest.exchanger.has_found_stranger()
+            guest.registry.make_login = lambda challenge: b"echo " + challenge
+            await first.until_up(ID)
+            await second.until_up(ID)
+
+    run("uvloop", main())
+
+
+def test_a_login_is_valid_only_on_its_own_connection() -> None:
+    async def main() -> None:
+        async with node_of(addresses(1), check_login=admit_echo) as node:
+            (first, login), (second, _) = await challenged(node), await challenged(node)
+            assert not node.exchanger.guests
+            first.write(login)
+            decode_answer(await first.read())
+            second.write(login)
+            with pytest.raises(HandshakeRefusedError, match="wrong login"):
+                decode_answer(await second.read())
+            await second.until_closed()
+            assert [*node.exchanger.guests] == [ID]
+            await first.close()
+            await second.close()
+
+    run("uvloop", main())
+
+
+def test_an_id_that_is_taken_during_a_login_is_refused() -> None:
+    async def main() -> None:
+        async with node_of(addresses(1), check_login=admit_echo) as node:
+            late, late_login = await challenged(node, incarnation=7)
+            early, early_login = await challenged(node)
+            early.write(early_login)
+            decode_answer(await early.read())
+            late.write(late_login)
+            with pytest.raises(HandshakeRefusedError, match="is in use"):
+                decode_answer(await late.read())
+            await early.close()
+            await late.close()
+
+    run("uvloop", main())
+
+
+def test_a_node_reports_a_guest_that_leaves_without_a_login() -> None:
+    async def main() -> None:
+        async with node_of(addresses(1), check_login=admit_echo) as node:
+            with LogRecorder() as log:
+                raw, _ = await challenged(node)
+                await raw.close()
+                assert "upgrade it" in await log.until("has not proved its login")
+            assert node.exchanger.counters.handshakes_refused_total == 1
+
+    run("uvloop", main())
+
+
 def test_guests_have_a_connection_limit_of_their_own() -> None:
     async def main() -> None:
         nodes, limits = addresses(1, 2), QUICK._replace(connections_max=2, guests_max=3)
@@ -183,7 +275,7 @@ def test_a_guest_notices_a_node_that_has_lost_its_data() -> None:
             await guest.until_down(1)
             assert not guest.exchanger.has_found_stranger()
             emptied = Peer(hello_of(1, incarnation=5), nodes)
-            emptied.exchanger.serve_guests([])
+            emptied.exchanger.serve_guests([], admit_all)
             async with emptied:
                 await until(guest.exchanger.has_found_stranger)
 
@@ -206,7 +298,7 @@ def test_the_certificate_of_gateways_opens_their_lane_and_no_other(
     async def main() -> None:
         authority, nodes = Authority(tmp_path), addresses(1, 2)
         tls = PeerTls(GUEST if name == "node-gateway" else ID, authority.files(name))
-        async with node_of(nodes, tls=authority.tls(1)) as node:
+        async with node_of(nodes, check_login=admit_echo, tls=authority.tls(1)) as node:
             dialling = dial(
                 1, 0, lane, hello=hello_of(number), registry=Registry(2, nodes), limits=QUICK,
                 tls=tls, on_lost=lambda _: None, loop=asyncio.get_running_loop(),

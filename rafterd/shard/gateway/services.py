@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable
 from typing import Any
 
@@ -15,6 +16,7 @@ from rafter_transport.payload import PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.messages import MessageReader, Publication
+from rafterd.config.secret_file import own_login
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.placement import SYSTEM_GROUP
@@ -27,6 +29,7 @@ from rafterd.shard.gateway.host import GatewayHost
 from rafterd.shard.gateway.queries import NodeQueries
 from rafterd.shard.gateway.settings import GatewaySettings
 from rafterd.shard.guest_desk import AskStatus
+from rafterd.shard.guest_login import gateway_user, make_login
 from rafterd.shard.memory.process_metrics import publish_peers
 from rafterd.shard.startup import make_hello
 
@@ -71,6 +74,8 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._listeners = ClientListeners(boot, front, loop, environment, self._sentinel.connect)
         self.drain = ClientDrain(boot, host, front, self._listeners)
         self._refusals = 0
+        self._login = own_login(config, os.environ)
+        host.registry.make_login = lambda asked: make_login(front.clients.users, self._login, asked)
         host.admin.add(self._leaders.handlers, self._queries.handlers, self._settings.handlers)
 
     def _make_sentinel(self) -> SentinelPort:
@@ -133,15 +138,18 @@ class GatewayServices(ClientServices[GatewayHost]):
         if self._refusals != (refusals := self.exchanger.counters.handshakes_refused_total):
             self._refusals = refusals
             self._look_at_refusals()
+        needs_user = self._settings.are_users_known and not self._config.peer.has_tls
+        if needs_user and gateway_user(self.front.clients.users, self._login[0]) is None:
+            self._start_again("its user was deleted or disabled, or has lost +rafter.node|gateway")
 
     def _look_at_refusals(self) -> None:
         """Ask the supervisor for a new start, if no attempt to connect can succeed without one."""
         if self.exchanger.nodes_knowing_our_id():
-            reason = "another process has its ID"
+            self._start_again("another process has its ID")
         elif self.exchanger.has_found_stranger() and not self._queries.is_connected:
-            reason = "the nodes are not those that it knew"
-        else:
-            return
+            self._start_again("the nodes are not those that it knew")
+
+    def _start_again(self, reason: str) -> None:
         if not self._counters[Counter.NEEDS_INVITATION]:
             logger.warning(LogEvent("gateway starts again", reason=reason))
             self._counters[Counter.NEEDS_INVITATION] = 1

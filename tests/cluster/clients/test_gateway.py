@@ -8,6 +8,7 @@ import redis
 
 from tests.cluster.gateways import running_gateway
 from tests.cluster.kit import HOST, STOP_SECONDS, Cluster, running_cluster
+from tests.cluster.releases import RELEASES, packages_of
 from tests.support.waiting import wait_for
 from tests.transport.tls_support import Authority
 
@@ -75,3 +76,31 @@ def test_a_gateway_with_tls_waits_for_its_cluster_and_finds_a_new_one(tmp_path: 
                 shutil.rmtree(cluster[1].data_directory)
         finally:
             cluster.stop()
+
+
+def test_with_a_password_a_gateway_is_upgraded_before_its_nodes(tmp_path: Path) -> None:
+    old, password = packages_of(RELEASES[8]), 'requirepass = "secret"'
+    extra = {"client": f"{password}\n{PATIENT}"}
+    cluster = Cluster(tmp_path, 1, shards=2, groups=2, replication=1, extra=extra)
+    node, settings = cluster[1], f"[client]\n{password}"
+    (tmp_path / "old").mkdir()
+    with (
+        running_gateway(cluster, tmp_path, settings) as gateway,
+        running_gateway(cluster, tmp_path / "old", settings, packages=old) as old_gateway,
+        contextlib.ExitStack() as stack,
+    ):
+        stack.callback(cluster.stop)
+        client = redis.Connection(HOST, gateway.client_port, password="secret", socket_timeout=60)
+        stack.callback(client.disconnect)
+        for count, packages in enumerate((old, None, old), 1):
+            node.start(None if packages else {"RAFTERD_HOLD_UPGRADE": "true"}, packages)
+            node.wait_ready()
+            gateway.wait_ready()
+            assert call(client, "INCR", "count") == count
+            if packages is None:
+                advice = "if it runs rafter 0.9.0, upgrade it"
+                wait_for(lambda: advice in old_gateway.log() and advice in node.log())  # noqa: B023 - called at once
+            else:
+                old_gateway.wait_ready()
+            assert node.terminate() == 0
+        assert gateway.log().count("gateway serves") == 1

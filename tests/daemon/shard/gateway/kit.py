@@ -98,16 +98,23 @@ class Bench:
         self._stack.callback(connection.writer.close)
         return connection
 
-    async def start_gateway(
+    async def dialling_gateway(
         self, wall_error_seconds: float = 0.0, **overrides: str
     ) -> tuple[GatewayServices, int]:
-        """Return a gateway that serves, and its port. Any use of a file fails."""
+        """Return a gateway with an invitation, and its port. Any use of a file fails."""
         port, invitation = free_ports(1), await self.admin.call("RAFTER.NODE GATEWAY 1")
         own = {key.replace("__", "."): text for key, text in overrides.items()}
         gateway = await embedded_gateway(
             self._stack, invitation, port, self.fatal.append, own, wall_error_seconds
         )
         self.running.append(gateway)
+        return gateway, port
+
+    async def start_gateway(
+        self, wall_error_seconds: float = 0.0, **overrides: str
+    ) -> tuple[GatewayServices, int]:
+        """Return a gateway that serves, and its port."""
+        gateway, port = await self.dialling_gateway(wall_error_seconds, **overrides)
         await until(gateway.is_replayed)
         await gateway.open_client_listeners()
         return gateway, port

@@ -146,7 +146,11 @@ def test_what_needs_a_node_is_refused_with_advice(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_gateway_takes_the_password_and_settings_in_the_files_of_a_node(tmp_path: Path) -> None:
+def test_a_gateway_takes_the_password_and_settings_in_the_files_of_a_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTERCLI_PASSWORD", "secret")
+
     async def main() -> None:
         files = {"client__requirepass": "secret", "client__key_bytes_max": 8}
         async with bench_of(tmp_path, client__slowlog_entries_max=7, **files) as bench:
