@@ -71,27 +71,27 @@ def test_a_backlog_refuses_only_the_clients_that_are_told(monkeypatch):
 def test_nothing_runs_behind_the_refused_write_of_a_client_that_has_closed(monkeypatch):
     charge_for_scripts(monkeypatch)
     charge_for_commands(monkeypatch, HSET=0.05)
-    with scripted(nodes=1) as cluster:
+    with scripted(nodes=1, groups=2) as cluster:
         # These are older than the pool's first timeout, so they are refused only once they close.
         clients = [Client(cluster, 1) for _ in range(10)]
         for number, client in enumerate(clients):
             client.send(f"CLIENT SETNAME pool-{number}")
         pool, crowd = Application(cluster, "pool", 0.5), Application(cluster, "crowd")
-        load = [(b"HSET", b"load", b"a", b"b")]
+        load = [(b"HSET", FAR, b"a", b"b")]
         crowd.repeat(load, 10.0, clients=30)
         pool.offer(load, 20, 3.0)
         for number, client in enumerate(clients):
-            # The reads fill its window, so the second write reaches the router later.
-            reads = "LLEN other\r\n" * 40
-            client.send(f"RPUSH sent:{number} first\r\n{reads}RPUSH sent:{number} second")
+            client.send(f"INCR {{b}}{number}")
+            let_pass(cluster, 0.01)
+            client.send(f"INCR {{a}}{number}")  # its group is idle
             pool.offer(load, 20, 0.5)
             client.close()
         crowd.finish()
         assert pool.finish()[GAVE_UP] > 0
-        assert {client.received for client in clients} == {b"+OK\r\n"}
-        found = ask(cluster, 1, *[f"LINDEX sent:{number} 0" for number in range(10)])
-        assert "None" in found
-        assert "second" not in found
+        assert not any(b"BUSY" in client.received for client in clients)
+        found = {tuple(ask(cluster, 1, f"GET {{b}}{at}", f"GET {{a}}{at}")) for at in range(10)}
+        assert ("None", "None") in found
+        assert ("None", "1") not in found
 
 
 def test_a_client_without_replies_is_disconnected_when_an_outage_fails_its_write():

@@ -170,7 +170,7 @@ def test_the_limit_of_connections_bounds_the_commands_of_clients_that_close_at_o
         for _ in range(10):
             client = Client(cluster, 1)
             client.send(f"INCR {BUSY.decode()}")
-            let_pass(cluster, 0.01)
+            let_pass(cluster, 0.1)
             client._loop.enter(getattr(client._transport, end))
         owner.finish()
         let_pass(cluster, 0.5)
