@@ -8,7 +8,7 @@ A level up to 8 has a name here only while a command declares it, or stored data
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 8
+FEATURE_LEVEL: Final = 9
 """The highest level that this version supports."""
 RELEASED_LEVEL: Final = 8
 """The level of the last release. Up to it, commands, entries, snapshots and messages are frozen."""

@@ -82,10 +82,12 @@ def test_a_leader_logs_nothing_before_it_knows_the_level(monkeypatch):
 
 def test_an_upgraded_node_takes_the_map_from_an_older_leader_that_holds_it(monkeypatch):
     keeping = {1, 2, 3}
+    monkeypatch.setattr("rafterd.shard.startup.FEATURE_LEVEL", FEATURE_LEVEL_MIN)  # as in 0.9.0
     with with_old_map(monkeypatch, keeping) as cluster:
         ((leader, _term),) = cluster._leader(SYSTEM_GROUP)
         upgraded = leader % 3 + 1
         keeping.remove(upgraded)
+        monkeypatch.setattr("rafterd.shard.startup.FEATURE_LEVEL", FEATURE_LEVEL)
         cluster.nodes[upgraded].kill()
         cluster.nodes[upgraded].start()
         let_pass(cluster, 5.0)

@@ -34,6 +34,7 @@ from rafterd.multiraft.shared import SharedState
 from tests.daemon.cluster_map.kit import after, founded, make_config
 from tests.transport.support import make_hello
 
+PREVIOUS = FEATURE_LEVEL - 1
 CONFIG = make_config()
 CREATE_MAP = pack_command(create_map_command(CONFIG))
 
@@ -169,7 +170,10 @@ def test_the_level_is_raised_when_every_node_is_connected_and_knows_it() -> None
         if hello is not None:
             bench.world.hellos[2] = hello
         bench.settle()
-        assert (bench.machine.state.feature_level, bench.world.feature_level) == (7, 7)
+        assert (bench.machine.state.feature_level, bench.world.feature_level) == (
+            PREVIOUS,
+            PREVIOUS,
+        )
     bench.world.hellos[2] = hello_of(2, feature_level=FEATURE_LEVEL)
     bench.settle()
     assert bench.machine.state.feature_level == FEATURE_LEVEL
@@ -363,11 +367,11 @@ def test_committed_sharding_is_published_although_a_later_entry_never_commits() 
     ("history", "levels", "expected"),
     [
         ([], [FEATURE_LEVEL, FEATURE_LEVEL], FEATURE_LEVEL),
-        ([], [FEATURE_LEVEL, 7], 7),
-        ([], [FEATURE_LEVEL, FEATURE_LEVEL, 7], 7),
-        ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], 7),
-        ([UpdateNode(record_of_node(node)) for node in (1, 2)], [FEATURE_LEVEL] * 2, 7),
-        ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], 7),
+        ([], [FEATURE_LEVEL, PREVIOUS], PREVIOUS),
+        ([], [FEATURE_LEVEL, FEATURE_LEVEL, PREVIOUS], PREVIOUS),
+        ([UpdateNode(record_of_node(3))], [FEATURE_LEVEL, FEATURE_LEVEL], PREVIOUS),
+        ([UpdateNode(record_of_node(node)) for node in (1, 2)], [FEATURE_LEVEL] * 2, PREVIOUS),
+        ([RaiseLevel(4)], [FEATURE_LEVEL, FEATURE_LEVEL], PREVIOUS),
     ],
 )
 def test_a_majority_gives_a_new_cluster_its_level_and_an_old_one_the_minimum(
