@@ -61,3 +61,5 @@ JSON_REPEATS_LEVEL: Final = 8  # a write has few steps for a path that multiplie
 LIMIT_TEXTS_LEVEL: Final = 8  # errors name the limits that Redis does not have
 GUESTS_LEVEL: Final = 8  # nodes accept gateways
 LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX
+
+WHOLE_SCORES_LEVEL: Final = 9  # scripts and ZSCAN get whole scores up to 2**62 as integers

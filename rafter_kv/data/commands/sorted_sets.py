@@ -1,6 +1,7 @@
 """Sorted set commands on individual members, and pops."""
 
 from collections.abc import Callable
+from functools import partial
 from math import isnan
 from typing import Final
 
@@ -45,6 +46,7 @@ from rafter_kv.data.commands.sorted_set_keys import (
     words_of,
 )
 from rafter_kv.data.growth_rules import Repeats
+from rafter_kv.data.state.databases import entry_level
 from rafter_kv.data.state.keyspace import KeySpace
 from rafter_kv.data.values.packed_array import OF_SCORES
 from rafter_kv.data.values.packed_collection import are_few, pack_items
@@ -436,12 +438,12 @@ def zscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]. The scores are bulk strings."""
     position, words = parse_cursor(arguments[2]), arguments[3:]
     members = read_sorted_set(keyspace, arguments[1], now_ms)
-    return run_inline(
-        scan_members(None if members is None else members.table, position, words, _scanned)
-    )
+    table = None if members is None else members.table
+    show = partial(_scanned, entry_level(keyspace))
+    return run_inline(scan_members(table, position, words, show))
 
 
-def _scanned(table: Table, members: list[bytes]) -> list[Result]:
+def _scanned(level: int, table: Table, members: list[bytes]) -> list[Result]:
     if len(members) == len(table) <= WHOLE_MAX:
         entries: list[Entry] = [(score, member) for member, score in table.items()]
     else:
@@ -450,5 +452,5 @@ def _scanned(table: Table, members: list[bytes]) -> list[Result]:
         entries.sort()  # few members come at once, in the order that Redis keeps them in
     result: list[Result] = []
     for score, member in entries:
-        result += (member, double_text(score))
+        result += (member, double_text(score, level))
     return result

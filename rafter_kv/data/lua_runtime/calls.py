@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.results import CommandError, Result
 
 
@@ -16,6 +17,8 @@ class ScriptCalls:
     `call` and `tick` may switch greenlets. An exception from any method ends the script, which
     cannot catch it, and `run_script` raises it unchanged.
     """
+
+    feature_level: int = FEATURE_LEVEL  # of the cluster, at the start of the script
 
     def call(self, command: list[bytes]) -> Result:
         """Execute a command and return its whole result; an error is a line that starts with "-".

@@ -53,6 +53,10 @@ class TableBuilder:
         """Account for converting this many values."""
         raise NotImplementedError
 
+    def level(self) -> int:
+        """Return the feature level whose rules apply. Scripts in the log are of level 1."""
+        return 1
+
     def result(self, result: Result, protocol: int) -> LuaValue:
         """Convert a command's non-error result to a Lua value."""
         if type(result) is bytes or type(result) is int:
@@ -66,7 +70,7 @@ class TableBuilder:
                 return result
             return int(result)
         if type(result) is float:
-            return self._double(double_text(result), protocol)
+            return self._double(double_text(result, self.level()), protocol)
         if isinstance(result, LongResult):
             result = result.whole()
         if isinstance(result, dict):
