@@ -106,7 +106,9 @@ class Client:
         self._password = password
         self._database = database
         self._user = user
-        self._name = name
+        self.name = name
+        self.claim: tuple[bytes, ...] = ()
+        """A command that each new connection sends first. Its -RESTORING fails the call."""
         self._preferred = 0  # position of the endpoint that worked last
         self._connection: Connection | None = None
         self._may_connect = True
@@ -130,7 +132,7 @@ class Client:
             password=self._password,
             database=self._database,
             user=self._user,
-            name=self._name,
+            name=self.name,
         )
 
     def __enter__(self) -> Self:
@@ -286,7 +288,10 @@ class Client:
                 connection = Connection(
                     endpoint, share_end, self._reply_bytes_max, self._tls, addresses=addresses
                 )
-                connection.greet(share_end, self._password, self._database, self._user, self._name)
+                connection.greet(share_end, self._password, self._database, self._user, self.name)
+                reply = self.claim and connection.exchange(pack_command(self.claim), share_end)
+                if isinstance(reply, ServerError):
+                    raise reply if reply.code == "RESTORING" else BrokenError(reply.message)
             except (OSError, NotSentError, BrokenError, DeadlineError, ReplyTooLarge) as error:
                 failures.append(f"{endpoint}: {reason_of(error)}")
                 if connection is not None:

@@ -45,7 +45,8 @@ class SettingsInForce:
         if values["announce-mode"] == "default":
             values["announce-mode"] = "standalone" if is_founding else document.default_mode
         self._front.use_settings(values)
-        self._front.clients.keep_out(document.unfinished_restore)
+        owner = document.restore.owner if document.restore else ""
+        self._front.clients.keep_out(document.unfinished_restore, owner)
         return values
 
 

@@ -1,18 +1,21 @@
 """The mark of an unfinished restore in the cluster's settings, and RAFTER.NODE RESTORE.
 
 While the mark exists, nodes refuse the data commands of all clients but `rafter-cli restore`.
+One run owns it. When that changes, nodes close its connections, and each new one asks who owns it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta
 
 from rafter_kv.results import CommandError, Result
 from rafter_kv.tools.backup.timestamps import exact_text
+
+LOST: Final = "RESTORING Another command has abandoned this restore or taken it over"
 
 
 class Restore(msgspec.Struct, frozen=True):
@@ -46,6 +49,8 @@ class RestoreMark(msgspec.Struct, frozen=True):
     restore: Restore
     version: int
     """The first version of the settings that has had it."""
+    owner: str = ""
+    """If empty, any run may write. Nodes at level 8 may drop it, and need not understand it."""
 
 
 class MarkRequest(msgspec.Struct, frozen=True):
@@ -57,10 +62,14 @@ class MarkRequest(msgspec.Struct, frozen=True):
       return the number of marks that there were: 0 or 1.
 
     `begin` and `finish` name a `restore`, which must complete the one that is marked.
+    `begin`, and any request that `takes_over`, makes its `owner` that of the mark. Other requests
+    with an `owner` fail if the mark is another's, and `show` also if it is gone.
     """
 
     action: Literal["begin", "finish", "abandon", "show"]
     restore: Restore | None = None
+    owner: Annotated[str, Meta(max_length=64)] = ""
+    takes_over: bool = False
 
 
 def answer_request(
@@ -76,6 +85,11 @@ def answer_request(
     except msgspec.MsgspecError as error:
         raise CommandError("-ERR This is not a request of rafter-cli restore") from error
     restore, count = request.restore, int(mark is not None)
+    is_lost = mark.owner not in ("", request.owner) if mark else request.action == "show"
+    if request.takes_over or request.action == "begin":
+        mark = mark and RestoreMark(mark.restore, mark.version, request.owner)
+    elif request.owner and is_lost:
+        return mark, f"-{LOST}"  # not raised: only a commit shows that these settings are current
     if request.action in ("show", "abandon"):
         return mark if request.action == "show" else None, count
     if restore is None:
@@ -91,4 +105,4 @@ def answer_request(
     # A node stores that an entry is committed only with the next one. Until it has a later
     # version, it could thus restart without the mark.
     behind: list[Result] = [node for node, known in applied.items() if (known or 0) <= first]
-    return RestoreMark(restore, first), behind
+    return RestoreMark(restore, first, request.owner), behind

@@ -136,13 +136,13 @@ def restore(
             fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):
             _refuse_keys(connect)
+        guard = RestoreGuard(connect, source.moment_ms, replace, pattern)
         try:
-            restoring = Restoring(connect, replace, source, pattern)
+            restoring = Restoring(guard.connect, replace, source, pattern)
         except BackupError as error:
             fail(f"{printable(name)}: {error}; nothing was restored")
         _take_settings(connect, name, source.settings, with_settings)
         is_repair = pattern is not None and (goes_on or replace)
-        guard = RestoreGuard(connect, source.moment_ms, replace, pattern)
         guard.begin(settings.timeout_seconds, keeps_serving=keeps_serving or is_repair)
         # By the time of a second attempt, the folder may have a newer restore point or backup.
         to = f" --to '{exact_text(source.moment_ms)}'" * from_archive
@@ -151,7 +151,7 @@ def restore(
             if not (goes_on or replace):
                 _refuse_keys(connect)  # again, since clients could write until now
             _run(restoring, name, size_bytes, f"--{'replace' if replace else 'continue'}{to}")
-            _take_users(connect, source.users, with_users, replace)
+            _take_users(guard.connect, source.users, with_users, replace)
             if restoring.is_complete:
                 guard.finish()
             moment = (exact_text if from_archive else timestamp_text)(source.moment_ms)
@@ -161,12 +161,14 @@ def restore(
 def _run(restoring: Restoring, name: str, size_bytes: int | None, resumption: str) -> None:
     """Send all keys. After a failure, name the options with which to resume."""
     from rafter_kv.tools.backup.blocks import BackupError
+    from rafter_kv.tools.backup.restore_mark import LOST
 
     with shown_progress(printable(name), size_bytes) as progress:
         try:
             restoring.run(progress)
         except (BackupError, OSError, RafterError) as error:
-            complain(f"Interrupted: resume with {resumption}")
+            if str(error) != LOST:
+                complain(f"Interrupted: resume with {resumption}")
             if isinstance(error, BackupError):
                 fail(f"{printable(name)}: {error}")
             if isinstance(error, ServerError) and error.code == "OOM":

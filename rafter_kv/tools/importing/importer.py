@@ -50,7 +50,7 @@ PATIENCE_SECONDS: Final = 60.0
 """How long an import may make no progress. An election takes a few seconds."""
 _PAUSE_SECONDS: Final = 0.2
 
-FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
+FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY", "RESTORING"})
 """Errors that every further key would also get."""
 _SHORT_KEYS_MAX: Final = 8192
 _SHORT_BYTES_MAX: Final = 512 << 10
@@ -272,13 +272,15 @@ def is_to_be_repeated(error: RafterError) -> bool:
     """Return whether an error is temporary, so that the command should be retried."""
     if isinstance(error, ServerError):
         return error.code == "BUSY"
-    return isinstance(error, Unavailable | UnknownOutcome)
+    # A restore that has begun meanwhile may end with the deletion of all keys.
+    is_restoring = str(error).startswith("LOADING the restore")
+    return isinstance(error, Unavailable | UnknownOutcome) and not is_restoring
 
 
 def _settle(outcome: ImportCounts, key: bytes, reply: object) -> bool:
     """Count a key by the reply to SET, RESTORE or RENAMENX. If it existed, return False instead."""
-    if isinstance(reply, ServerError):
-        if reply.code in FOR_ALL_KEYS:
+    if isinstance(reply, RafterError):
+        if not isinstance(reply, ServerError) or reply.code in FOR_ALL_KEYS:
             raise reply
         if reply.code == "BUSYKEY":
             return False

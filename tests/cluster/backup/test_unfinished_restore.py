@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -56,8 +59,7 @@ def restore_a_part(cluster: Cluster, backup: str) -> None:
     os.close(reading)
     try:
         os.write(writing, Path(backup).read_bytes()[:-200])
-        endpoint = Endpoint("127.0.0.1", cluster[1].client_port)
-        with Client([endpoint], name=RESTORE_CLIENT_NAME) as client:
+        with restoring_client(cluster) as client:
             wait_for(lambda: client.call(b"DBSIZE"), "some keys are restored")
     finally:
         process.kill()
@@ -174,3 +176,61 @@ def test_the_mark_needs_all_nodes_and_outlasts_their_crashes(tmp_path: Path) -> 
         assert done.returncode == 0, done.stderr
         with closing(connect(cluster[2].client_port)) as client:
             assert client.dbsize() == KEYS
+
+
+@contextmanager
+def paused(cluster: Cluster, backup: str, *options: str) -> Iterator[Callable[[], bytes]]:
+    """Run a restore up to its first keys. The function lets it fail, and returns its complaints."""
+    data = Path(backup).read_bytes()
+    environment = {**os.environ, "RAFTERCLI_ENDPOINTS": cluster.endpoints}
+    command, pipe = (
+        [sys.executable, "-m", "rafter_kv.cli", "restore", *options, "-"],
+        subprocess.PIPE,
+    )
+    with subprocess.Popen(
+        command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment
+    ) as process:
+
+        def go_on() -> bytes:
+            output, complaints = process.communicate(data[-200:], timeout=30)
+            assert (process.returncode > 0, output) == (True, b"")
+            return complaints
+
+        try:
+            assert process.stdin is not None
+            process.stdin.write(data[:-200])
+            process.stdin.flush()
+            with restoring_client(cluster) as client:
+                wait_for(lambda: client.call(b"DBSIZE"), "some keys are restored")
+            yield go_on
+        finally:
+            process.kill()
+
+
+def restoring_client(cluster: Cluster) -> Client:
+    return Client([Endpoint("127.0.0.1", cluster[1].client_port)], name=RESTORE_CLIENT_NAME)
+
+
+def test_a_restore_that_is_abandoned_or_taken_over_fails_and_writes_no_more(tmp_path: Path) -> None:
+    backup = write_backup(tmp_path / "backup")
+    with running_cluster(tmp_path, 1, shards=2, groups=2) as cluster:
+        for ending in (["--abandon", "--flush"], ["--abandon"], ["--continue", backup]):
+            with paused(cluster, backup) as go_on, restoring_client(cluster) as client:
+                assert cli(cluster, "restore", *ending).returncode == 0
+                if "--flush" not in ending:
+                    client.call(b"FLUSHALL")
+                (complaint,) = go_on().splitlines()
+                assert b"abandoned this restore or taken it over" in complaint
+                assert client.call(b"DBSIZE") == 0
+
+
+def test_a_restore_that_has_no_mark_stops_at_that_of_another(tmp_path: Path) -> None:
+    backup = write_backup(tmp_path / "backup")
+    with (
+        running_cluster(tmp_path, 1) as cluster,
+        paused(cluster, backup, "--keep-serving") as go_on,
+    ):
+        with restoring_client(cluster) as client:
+            begin = b'{"action": "begin", "restore": {"moment_ms": 1}, "owner": "other"}'
+            client.call(b"RAFTER.NODE", b"RESTORE", begin)
+        assert b"LOADING the restore" in go_on()
