@@ -1,8 +1,10 @@
 from collections.abc import Iterator
 from time import monotonic
+from typing import Any
 
 import pytest
 import redis
+from redis.exceptions import ClusterDownError
 
 from rafter_kv.server.front_end.discovery.expected_slots import MEMORY_SECONDS
 from rafter_kv.server.front_end.front_end import ClientLimits
@@ -108,6 +110,24 @@ def test_a_replica_reads_the_keys_of_its_primary_and_takes_no_flush(
     assert front_end.submitted == []
 
 
+def assert_refuses_to_count(client: Any) -> None:
+    for line in "KEYS *", "DBSIZE", "RANDOMKEY":
+        with pytest.raises(ClusterDownError, match="send READONLY"):
+            client.execute_command(*line.split())
+    replies = client.pipeline().keys().dbsize().execute(raise_on_error=False)
+    assert [*map(type, replies)] == [ClusterDownError] * 2
+
+
+def test_scan_at_a_replica_lists_its_primary_for_a_host_that_has_sent_it_other_keys(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.leaders.update({2: 2, 6: 2})
+    with redis.Redis(port=shard.port) as client:
+        client.get(tag_of(4))
+        lose_groups(front_end, {4: 3})
+        assert sorted(client.scan_iter()) == keys_of(OWN)
+
+
 def test_scan_at_a_replica_also_lists_what_it_may_have_led(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
@@ -115,7 +135,7 @@ def test_scan_at_a_replica_also_lists_what_it_may_have_led(
     restart(front_end)
     with redis.Redis(port=shard.port) as client:
         assert client.scan()[1] == keys_of(OWN)
-        assert [client.keys(), client.dbsize()] == [[], 0]
+        assert_refuses_to_count(client)
         client.readonly()
         assert client.keys() == keys_of([2, 6])
         assert client.dbsize() == 2
@@ -129,7 +149,7 @@ def lose_groups(front_end: FakeFrontEnd, leaders: dict[int, int]) -> None:
 
 
 @pytest.mark.parametrize("has_reconnected", [False, True])
-def test_a_former_primary_adds_nothing_to_the_sums_of_a_client_that_knows_its_successor(
+def test_a_former_primary_refuses_to_count_for_a_client_that_may_know_its_successor(
     front_end: FakeFrontEnd, shard: FakeServer, has_reconnected: bool
 ) -> None:
     with redis.Redis(port=shard.port) as client:
@@ -137,21 +157,19 @@ def test_a_former_primary_adds_nothing_to_the_sums_of_a_client_that_knows_its_su
         lose_groups(front_end, dict.fromkeys(OWN, 2))
         if has_reconnected:
             client.connection_pool.disconnect()
-        assert [client.keys(), client.dbsize()] == [[], 0]
-        assert client.pipeline().keys().dbsize().execute() == [[], 0]
+        assert_refuses_to_count(client)
         assert client.scan()[1] == keys_of(OWN)
         client.readonly()
         assert [client.keys(), client.dbsize()] == [keys_of(OWN), len(OWN)]
         assert client.pipeline().keys().dbsize().execute() == [keys_of(OWN), len(OWN)]
 
 
-def test_a_former_primary_adds_nothing_to_the_sums_of_a_monitor_that_sends_no_keys(
+def test_a_former_primary_refuses_to_count_for_a_monitor_that_sends_no_keys(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     lose_groups(front_end, dict.fromkeys(OWN, 2))
     with redis.Redis(port=shard.port) as client:
-        assert [client.keys(), client.dbsize(), client.randomkey()] == [[], 0, None]
-        assert client.pipeline().keys().dbsize().execute() == [[], 0]
+        assert_refuses_to_count(client)
         assert client.info("keyspace")["db0"]["keys"] == 0
 
 
@@ -347,7 +365,10 @@ def test_scan_finds_a_tag_that_has_migrated_for_a_client_that_has_sent_no_key(
     assert scan_tag(shard, tag) == [tag]
     with redis.Redis(port=shard.port) as client:
         assert client.keys(tag + b"*").count(tag) == (0 if is_primary else 1)
-        assert client.keys().count(tag) == 0, "the client may know all primaries"
+        if is_primary:
+            assert client.keys().count(tag) == 0, "the client may know all primaries"
+        else:
+            assert_refuses_to_count(client)
 
 
 def test_keys_is_complete_for_a_client_that_certainly_lacks_a_primary(
