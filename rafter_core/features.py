@@ -63,3 +63,4 @@ GUESTS_LEVEL: Final = 8  # nodes accept gateways
 LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX
 
 WHOLE_SCORES_LEVEL: Final = 9  # scripts and ZSCAN get whole scores up to 2**62 as integers
+EARLY_TRIES_LEVEL: Final = 9  # an entry may run the try of a blocked client before its batch

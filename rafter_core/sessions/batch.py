@@ -6,7 +6,7 @@ log: the leader evaluates them between the writes when it applies the entry. A r
 wants logged counts as a write here.
 
 The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
-…]]`. Optional fields follow, which feature levels 2 to 8 have added: see `Payload`.
+…]]`. Optional fields follow, which feature levels 2 to 9 have added: see `Payload`.
 
 A blob of megabytes is split into chunks, each in an entry `[timestamp_ms, [nil, nil, offset,
 chunk]]`. The entry after them has its batch alone, with nil for the blob. Any other entry discards
@@ -32,7 +32,7 @@ WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 20
 """Commands in one batch."""
 _NO_EXPIRY_MS: Final = 1 << 61
-_TRAILER_TYPES: Final = [int, list, int, int, list, int, int, int]
+_TRAILER_TYPES: Final = [int, list, int, int, list, int, int, int, list]
 _unpackb: Final[Any] = msgpack.unpackb
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
@@ -73,8 +73,8 @@ class Payload:
     """An entry's content, from the checked fields of its payload."""
 
     __slots__ = (
-        "clock_offset", "expiry_ms", "items", "level", "paused", "removals", "resumed",
-        "string_bytes_max", "timestamp_ms",
+        "clock_offset", "early_tries", "expiry_ms", "items", "level", "paused", "removals",
+        "resumed", "string_bytes_max", "timestamp_ms",
     )  # fmt: skip
 
     def __init__(self, fields: list[Any]) -> None:
@@ -94,8 +94,11 @@ class Payload:
         """The `paused` keys whose pause ends after the entry's commands, if all its batches ran."""
         self.string_bytes_max: int = fields[7] if count > 7 else 0
         """The length to which its commands may extend a string; 0 for the default of its level."""
-        self.clock_offset: ClockOffset = ClockOffset(*fields[8:]) if count > 8 else NO_OFFSET
+        self.clock_offset: ClockOffset = ClockOffset(*fields[8:10]) if count > 8 else NO_OFFSET
         """Two fields, from level 8 on. They are left out while both are 0."""
+        self.early_tries: Sequence[list[int]] = fields[10] if count > 10 else ()
+        """From level 9 on: two writes each, as batch and position among its writes. The second is
+        a blocking command, which is tried just before the first unless it has been served."""
 
 
 @final

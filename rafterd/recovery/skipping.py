@@ -188,7 +188,7 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
             refused = [_REFUSAL]
             dropped.append("a batch whose commands cannot be read")
         batches.append(Batch(0, session, sequence, acknowledged_below, refused))
-    trailer = msgpack.unpackb(payload)[2:]
+    trailer = msgpack.unpackb(payload)[2:10]  # without its early tries
     return Replacement(with_trailer(pack_payload(timestamp_ms, batches), trailer), dropped)
 
 

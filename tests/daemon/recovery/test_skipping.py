@@ -183,3 +183,9 @@ def test_a_handover_that_the_target_has_committed_and_a_forced_table_are_never_s
     assert skip_last(prepare, b"", commit) == (commit, [])
     assert skip_last(adopt) == (adopt, [])
     assert skip_last(prepare).dropped
+
+
+def test_a_skipped_entry_has_no_early_tries() -> None:
+    entry = payload(1, b"RPUSH k a", b"DEL k", b"BLPOP k 0")
+    skipped, _ = skip_last(with_trailer(entry, [5, [], 9, 0, [], 0, 0, 0, [[0, 1, 0, 2]]]))
+    assert not unpack_payload(skipped).early_tries
