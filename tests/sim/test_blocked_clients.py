@@ -12,11 +12,15 @@ from typing import Any
 import hiredis
 import pytest
 
+from rafter_core.features import EARLY_TRIES_LEVEL
 from rafter_kv.slots import slot_of
+from rafterd.kv_service.leader.kv_group import REMOVAL_MILLISECONDS
 from rafterd.kv_service.router.blocked_at_client import CALL_SECONDS
 from rafterd.multiraft.counters import Counter
+from tests.sim.gateways import GATEWAY
 from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, hold_at, scripted, send
 from tests.sim.simulation import Cluster
 from tests.support.raw_client import request
 from tests.support.scale import scaled
@@ -312,16 +316,16 @@ def test_commands_behind_one_that_blocks_wait_for_it(
     key = keys_led_by(cluster, 1)[0]
     taking, feeding, counter = taking.format(key), feeding.format(key), f"{{{key}}}count"
     other = Client(cluster, 1, f"XGROUP CREATE {{{key}}}s g $ MKSTREAM", *[feeding] * 3)
-    worker, scripted = Client(cluster, 2, taking), Client(cluster, 2)
+    worker, scripter = Client(cluster, 2, taking), Client(cluster, 2)
     worker.send(*[taking, f"INCR {counter}"] * 4)
-    scripted.send(f"EVAL return(redis.call('GET',KEYS[1])) 1 {counter}")
+    scripter.send(f"EVAL return(redis.call('GET',KEYS[1])) 1 {counter}")
     for done in (2, 3, 4):
         let_pass(cluster, 0.2)
         assert other.ask(f"GET {counter}") == b"%d" % done
         assert worker.replies[2::2] == [*range(1, done + 1)]
         assert str(worker.replies).count("job") == done + 1
         other.ask(feeding)
-    assert int(scripted.replies[0] or 0) <= 2
+    assert int(scripter.replies[0] or 0) <= 2
 
 
 def test_a_pipeline_takes_nothing_from_a_client_that_waits(cluster: Cluster) -> None:
@@ -475,3 +479,161 @@ def test_a_push_shares_its_entry_although_the_last_worker_has_not_reported_back(
     producer.ask(f"LPUSH {key} b")
     assert [each.replies[0][1] for each in (first, second)] == [b"a", b"b"]
     assert last_index(cluster, key) - before == 2
+
+
+# Writes that remove what was pushed for a blocked client ------------------------------------------
+
+POP, READ_GROUP = "BLPOP {0} 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS {0} >"
+PLACES = (1, 1), (1, 2), (2, 1), (2, 2), (2, 3)
+"""The nodes of the waiter and of the producer. Node 1 leads."""
+
+
+def are_replicas_equal(cluster: Cluster, key: str) -> bool:
+    group = cluster.nodes[1].shards[0].services.front.group_by_slot[slot_of(key.encode())]
+    let_pass(cluster, 0.2)
+    return len({each.machine.hash() for each in cluster.live_replicas(group).values()}) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("taking", "lines", "last_reply"),
+    [
+        (POP, "RPUSH {0} job; DEL {0}", 0),
+        (POP, "DEL {0}; RPUSH {0} job; GET {{{0}}}x; LPOP {0}; LLEN {0}", 0),
+        (POP, "RPUSH {0} job; RPUSH {0} b; LTRIM {0} -1 -1; LRANGE {0} 0 -1", [b"b"]),
+        (POP, "RPUSH {0} job b; RENAME {0} {{{0}}}x; LRANGE {{{0}}}x 0 -1", [b"b"]),
+        (POP, "RPUSH {0} job; SET {0} text", b"OK"),
+        (POP, "RPUSH {0} job; MULTI; LPOP {0}; UNLINK {0}; EXEC", [None, 0]),
+        (POP, "RPUSH {0} job b; MULTI; SORT {0} ALPHA; DEL {0}; EXEC", [[b"b"], 1]),
+        (POP, "MULTI; RPUSH {0} a job; LPOP {0}; EXEC; LPOP {0}", None),
+        (POP, "RPUSH {{{0}}}x job; LMOVE {{{0}}}x {0} LEFT LEFT; DEL {0}", 0),
+        ("BLMOVE {0} {{{0}}}x LEFT LEFT 0", "LPUSH {0} job; RPOP {0}", None),
+        ("BZPOPMIN {0} 0", "ZADD {0} 1 job 2 b; ZPOPMIN {0}", [b"b", b"2"]),
+        (READ_GROUP, "XADD {0} * f job; XTRIM {0} MAXLEN 0", 1),
+        (READ_GROUP, "XADD {0} * f job; DEL {0}", 1),
+    ],
+)
+def test_a_blocked_client_is_served_before_the_next_command_of_a_pipeline(
+    slow_cluster: Cluster, taking: str, lines: str, last_reply: Any
+) -> None:
+    cluster = slow_cluster
+    key = keys_led_by(cluster, 1)[0]
+    for waiters_node, producers_node in PLACES:
+        producer = Client(cluster, producers_node, "SELECT 2", f"DEL {key} {{{key}}}x")
+        if taking == READ_GROUP:
+            producer.ask(f"XGROUP CREATE {key} g $ MKSTREAM")
+        waiter = Client(cluster, waiters_node, "SELECT 2", taking.format(key))
+        assert producer.ask(*lines.format(key).split("; ")) == last_reply
+        assert "job" in str(waiter.replies), (waiters_node, producers_node)
+    assert are_replicas_equal(cluster, key)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "lines",
+    ["RPUSH {0} a b c d; DEL {0}", "RPUSH {0} a; DEL {0}; RPUSH {0} b c; RPUSH {0} d; DEL {0}"],
+)
+def test_clients_of_several_nodes_are_served_in_order_before_a_removal(
+    slow_cluster: Cluster, lines: str
+) -> None:
+    key = keys_led_by(slow_cluster, 1)[0]
+    waiters = [Client(slow_cluster, node, POP.format(key)) for node in (3, 2, 1, 2, 3)]
+    assert Client(slow_cluster, 2).ask(*lines.format(key).split("; ")) == 0
+    assert [reply[1] for each in waiters for reply in each.replies] == [b"a", b"b", b"c", b"d"]
+    assert not waiters[-1].replies
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("push", ["RPUSH {0} job", "EVAL redis.call('RPUSH',KEYS[1],'job') 1 {0}"])
+@pytest.mark.parametrize("removal", ["LPOP {0}", "DEL {0}"])
+def test_a_later_removal_waits_briefly_for_a_distant_client(
+    slow_cluster: Cluster, push: str, removal: str
+) -> None:
+    cluster = slow_cluster
+    key = keys_led_by(cluster, 1)[0]
+    for producers_node in (1, 3):
+        waiter, producer = Client(cluster, 2, POP.format(key)), Client(cluster, producers_node)
+        pause(cluster, 2, 0.04)
+        producer.send(push.format(key))
+        while not producer.replies:
+            let_pass(cluster, 0.001)
+        producer.ask(removal.format(key))
+        assert waiter.replies == [[key.encode(), b"job"]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "MULTI; RPUSH {0} a; DEL {0}; EXEC",
+        "MULTI; RPUSH {0} a; SET {0} text; EXEC; GETDEL {0}",
+        "MULTI; RPUSH {0} a; SET {0} text; EXEC; LPOP {0}",
+        "SET {0} text; RPUSH {0} a; LPOP {0}",
+        "ZADD {0} 1 a 2 b; ZPOPMIN {0}",
+    ],
+)
+def test_a_removal_ends_no_wait_that_redis_would_not_end(cluster: Cluster, lines: str) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    waiter = Client(cluster, 2, POP.format(key))
+    Client(cluster, 1).ask(*lines.format(key).split("; "))
+    assert not waiter.replies
+
+
+@pytest.mark.slow
+def test_hung_clients_delay_only_removals_and_only_once(slow_cluster: Cluster) -> None:
+    cluster = slow_cluster
+    key = keys_led_by(cluster, 1)[0]
+    for _ in range(4):
+        Client(cluster, 2, POP.format(key))
+    producer = Client(cluster, 1)
+    pause(cluster, 2, 2.0)
+    for command, seconds in [
+        (f"RPUSH {key} a b", 0.025),
+        (f"EXPIRE {key} 100", 0.025),
+        (f"DEL {{{key}}}x", 0.025),
+        (f"LPOP {key}", 0.025 + REMOVAL_MILLISECONDS / 1000),
+        (f"LPOP {key}", 0.025),
+    ]:
+        producer.replies.clear()
+        producer.send(command)
+        let_pass(cluster, seconds)
+        assert producer.replies, command
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [0.0, 0.002, 0.005, 0.007, 0.01])
+def test_an_early_try_runs_once_over_a_failover(slow_cluster: Cluster, seconds: float) -> None:
+    cluster = slow_cluster
+    key = keys_led_by(cluster, 1)[0]
+    waiter, producer = Client(cluster, 2, POP.format(key)), Client(cluster, 3)
+    before = last_index(cluster, key)
+    producer.send(f"RPUSH {key} a b c", f"LPOP {key}")
+    while last_index(cluster, key) == before:
+        let_pass(cluster, 10e-6)
+    let_pass(cluster, seconds)
+    pause(cluster, 1, 3.0)
+    let_pass(cluster, 4.0)
+    assert {waiter.replies[0][1], producer.replies[1]} == {b"a", b"b"}
+    assert producer.ask(f"LRANGE {key} 0 -1") == [b"c"]
+    assert are_replicas_equal(cluster, key)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shards", [1, 2])
+def test_a_client_of_a_gateway_is_served_before_a_removal(shards: int) -> None:
+    with scripted(shards=shards, gateways=1) as cluster:
+        for removal, node in product(("DEL k", "FLUSHDB", "FLUSHALL"), (GATEWAY, 1, 2)):
+            waiter = send(cluster, GATEWAY, "BLPOP k 1")
+            let_pass(cluster, 0.1)
+            ask(cluster, node, "RPUSH k job", removal)
+            assert "job" in waiter()[0], (removal, node)
+
+
+@pytest.mark.slow
+def test_no_entry_has_early_tries_below_their_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    hold_at(monkeypatch, EARLY_TRIES_LEVEL - 1)
+    with scripted(settings={"cluster.hold_upgrade": True}) as cluster:
+        waiter = send(cluster, 2, "BLPOP k 1")
+        let_pass(cluster, 0.1)
+        assert ask(cluster, 1, "RPUSH k job", "LPOP k") == ["1", "job"]
+        assert "job" not in waiter()[0]

@@ -78,11 +78,16 @@ class EntryRules:
         return node.applied == node.last_index and not keys.touch(writes, unit.watched_keys)
 
     def add_trailer(
-        self, payload: bytes, expiry_ms: int, paused: list[bytes], resumed: list[bytes]
+        self,
+        payload: bytes,
+        expiry_ms: int,
+        paused: list[bytes],
+        resumed: list[bytes],
+        tries: list[list[int]],
     ) -> bytes:
         """Return the payload of an entry that removes expired keys up to `expiry_ms`.
 
-        `paused` and `resumed` come from `FeedPauses.of_entry`.
+        `paused` and `resumed` come from `FeedPauses.of_entry`, and `tries` from `early_tries`.
         """
         level = self._machine.feature_level()
         removals = self.expiry_pace.removals(len(payload))
@@ -90,7 +95,9 @@ class EntryRules:
         time, bytes_max = self._time, self._machine.value_bytes_max
         if bytes_max <= STRING_BYTES_DEFAULT:
             bytes_max = 0
-        if time.ahead_ms or time.jump_ms:
+        if tries:
+            trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms, tries)
+        elif time.ahead_ms or time.jump_ms:
             trailer += (resumed, bytes_max, time.ahead_ms, time.jump_ms)
         elif bytes_max:
             trailer += (resumed, bytes_max)
