@@ -64,3 +64,10 @@ def test_a_batch_in_chunks_may_have_an_early_try() -> None:
     results_of(machine, pack_chunk(1, 0, pack_commands(batch.commands)))
     payload = with_tries(pack_after_chunks(1, batch), [0, 1, 0, 2])
     assert results_of(machine, payload) == [[1, 0, [b"k", b"a"]]]
+
+
+def test_a_try_runs_before_a_large_transaction_and_not_within_it() -> None:
+    unit = [(b"RAFTER.TOGETHER",), (b"RPUSH", b"k", b"b"), (b"LPOP", b"k")]
+    batches = [Batch(1, 7, 1, 1, [PUSH]), Batch(1, 7, 2, 1, unit), Batch(1, 8, 1, 1, [TRY])]
+    results = results_of(KeyValueMachine(), with_tries(pack_payload(1, batches), [1, 0, 2, 0]))
+    assert (results[1][1:], results[2]) == ([1, b"b"], [[b"k", b"a"]])
