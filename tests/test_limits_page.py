@@ -8,7 +8,7 @@ from rafter_core.sessions import batch, session
 from rafter_kv.data.commands import json_reads, json_writes, lcs, long_commands
 from rafter_kv.data.json import budget, path_syntax, regex_syntax, scalars, scanning
 from rafter_kv.data.lua_runtime import functions, meter, program, replies
-from rafter_kv.data.machine import admission, feed_writer, growth, machine
+from rafter_kv.data.machine import admission, feed_writer, growth, machine, store_budget
 from rafter_kv.data.rdb import payload
 from rafter_kv.data.search import catalog, parts, portions, protocol
 from rafter_kv.data.search.evaluation import highlighting, paging
@@ -98,7 +98,7 @@ SOURCE: dict[str, list[float]] = {
     "Unread replies": [CLIENT.output_buffer_bytes_max],
     "Name of a client": [connection_commands._NAME_BYTES_MAX],
     "Estimated growth": [growth.GROWTH_BYTES_MAX],
-    "Data stored": [machine.STORED_BYTES_MAX],
+    "Data stored": [store_budget.STORED_BYTES_MAX],
     "Replies to logged commands": [machine.REPLY_BYTES_MAX],
     "Times that": [admission.STREAM_REPEATS_MAX],
     "Pattern with": [admission.PATTERN_BYTES_MAX],

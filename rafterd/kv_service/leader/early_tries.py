@@ -10,15 +10,15 @@ That is always a valid order, since the connection of a try has no other unanswe
 try never runs within a transaction, nor before a script or a WATCH that the leader has evaluated.
 """
 
-from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.chains import must_block
-from rafter_kv.data.machine.steps import TRANSACTION, CommitStep, Unit
+from rafter_kv.data.machine.steps import ONLY_KEY, CommitStep, Unit, transaction_end
 from rafter_kv.data.state.databases import split_database
-from rafter_kv.results import NO_ARRAY
+from rafter_kv.results import NO_ARRAY, word_at
 from rafterd.multiraft.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.multiraft.routing.requests import Request
 
@@ -49,7 +49,7 @@ class Use(NamedTuple):
     """The group of the command, and so the type that it may leave; empty if it deletes the key."""
 
 
-def uses_in(request: Request, places: Collection[Place]) -> list[Use]:
+def uses_in(request: Request, places: dict[Place, Any]) -> list[Use]:
     """Return how a request uses some keys; nothing for WATCH, or a cross-group transaction.
 
     The pushes of a transaction come last, since no waiter is served before its removals.
@@ -59,11 +59,15 @@ def uses_in(request: Request, places: Collection[Place]) -> list[Use]:
     if count > BATCH_COMMANDS_MAX or isinstance(unit, CommitStep) or _watches(request):
         return uses
     start, end = 0, 0 if unit is None else count
-    for at, marked in enumerate(request.batch.writes()):
+    for at, marked in enumerate(as_list(request.batch.writes())):
         if at >= end:
-            start, end = at, at + 1 + (int(marked[1]) if marked[0] == TRANSACTION else 0)
+            start, end = at, transaction_end(marked, at)
         database, command = split_database(marked)
-        name, spec = command[0], DATA_COMMANDS.get(command[0])
+        name = word_at(command, 0)
+        position = ONLY_KEY.get(name, 0)
+        if 0 < position < len(command) and (database, word_at(command, position)) not in places:
+            continue
+        spec = DATA_COMMANDS.get(name)
         if name in _FLUSHES:
             uses += [Use(start, place, REMOVAL, "") for place in places]
         if spec is None or not spec.is_write or spec.is_keyless:
@@ -105,7 +109,7 @@ def count_at_risk(uses: list[Use], group: str) -> int:
     return count
 
 
-def early_tries(writes: list[Request], places: Collection[Place]) -> list[list[int]]:
+def early_tries(writes: list[Request], places: dict[Place, Any]) -> list[list[int]]:
     """Return `Payload.early_tries` for the writes of an entry."""
     tries: list[list[int]] = []
     removals: dict[Place, dict[tuple[int, int], None]] = {}

@@ -3,7 +3,8 @@
 import pytest
 
 from rafter_core.slices import finish
-from rafter_kv.data.machine.machine import TOO_MUCH_STORED, KeyValueMachine
+from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.machine.store_budget import TOO_MUCH_STORED
 from tests.kv.data.machine.budgets import MEBIBYTE, apply, entry, results_of
 
 SOURCES = (b"SET w1 " + MEBIBYTE, b"RPUSH l" + b" 1" * 1100, b"SADD small a")
