@@ -27,7 +27,7 @@ class SlotTable:
     ValueError unless the ranges cover all slots in order.
     """
 
-    __slots__ = ("epoch", "group_by_slot", "groups", "ranges")
+    __slots__ = ("epoch", "group_by_slot", "groups", "only_group", "ranges")
 
     def __init__(self, epoch: int, ranges: list[SlotRange]) -> None:
         self.epoch = epoch
@@ -41,11 +41,12 @@ class SlotTable:
             raise ValueError(f"a slot table has an epoch of at least 0, and {SLOT_COUNT} slots")
         self.groups: list[int] = sorted({each.group for each in ranges})
         """The groups that own slots, in ascending order."""
+        self.only_group = self.groups[0] if len(self.groups) == 1 else 0
 
     def owner_of(self, keys: list[bytes]) -> int:
         """Return the group of all these keys, SEVERAL, or 0 if there are none."""
-        if len(self.groups) == 1 and keys:
-            return self.groups[0]
+        if self.only_group and keys:
+            return self.only_group
         owner = 0
         for key in keys:
             group = self.group_by_slot[slot_of(key)]

@@ -3,19 +3,13 @@
 from collections.abc import Sequence
 from typing import Final
 
-from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
 from rafter_core.slices import Incremental
 from rafter_kv.data.command_spec import Operation, Trait
 from rafter_kv.data.commands.table import DATA_COMMANDS, names_with
 from rafter_kv.data.machine.growth import COPYING, destination_first
 from rafter_kv.data.state.databases import Databases
 from rafter_kv.data.state.keyspace import KeySpace
-from rafter_kv.results import (
-    Arguments,
-    LongCommand,
-    Result,
-    word_at,
-)
+from rafter_kv.results import Arguments, LongCommand, Result, word_at
 
 STORED_BYTES_MAX: Final = 2 << 30
 """Part of the state machine. The command that crosses it still runs."""

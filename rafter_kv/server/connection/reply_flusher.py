@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import cast
 
 from rafter_kv.server.connection.departure import Departure
 from rafter_kv.server.connection.dispatcher import CommandDispatcher
@@ -10,7 +11,7 @@ from rafter_kv.server.connection.flow_control import FlowControl
 from rafter_kv.server.connection.memory_meter import MemoryMeter
 from rafter_kv.server.connection.reply_queue import ReplyQueue
 from rafter_kv.server.front_end.connection_state import Stage
-from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
+from rafter_kv.server.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection, CommandSink
 
 
 class ReplyFlusher:
@@ -53,7 +54,7 @@ class ReplyFlusher:
         """Ask for a `flush` at the end of this iteration of the loop."""
         if not self._is_flush_scheduled and self._flow.transport is not None:
             self._is_flush_scheduled = True
-            connection.front_end.schedule_flush(connection)
+            cast("CommandSink", connection.front_end).schedule_flush(connection)
 
     def flush(self, connection: ClientConnection) -> None:
         """Write what is ready. Then close, move or read on, if that has waited for the write."""
