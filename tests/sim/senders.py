@@ -113,7 +113,7 @@ class Senders:
         await self._leave(connection, sent)
 
     async def _half_close(self, connection: Connection, sent: _Sent) -> None:
-        count, failures = self._send(connection, sent), []
+        count, failures = self._send(connection, sent), list[Exception]()
         connection._writer.write_eof()
         far_end = _far_end(connection)
         for _ in range(count):

@@ -193,8 +193,10 @@ def test_results_for_a_client_that_went_away_are_dropped(server: FakeServer) -> 
         client.send(request(b"MGET", *(b"{n}%d" % i for i in range(50))) + request(b"INCR", b"n"))
         wait_for(lambda: server.front_end.pending_count == 2)
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    wait_for(lambda: client_count(server) == 0)
+    connections = server.front_end.clients.connections
+    wait_for(lambda: server.call(lambda: all(each.state.is_gone for each in connections.values())))
     server.call(server.front_end.release)
+    wait_for(lambda: client_count(server) == 0)
     with RawClient(server.port) as client:
         assert client.command(b"INCR", b"n") == b":2\r\n"
 
