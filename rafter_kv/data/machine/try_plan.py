@@ -33,7 +33,7 @@ class TryPlan:
         position = len(results) if logged is None else bisect_left(logged, len(results))
         if logged is not None and logged[position : position + 1] != [len(results)]:
             return
-        for own, command in self._due.get((batch, position), []):
+        for own, command in self._due.pop((batch, position), []):  # the command may be put off
             if own not in self._served:
                 result = yield from self._execute(command)
                 if not (is_error(result) or must_block(command, result)):

@@ -15,6 +15,11 @@ from rafter_core.sessions.batch import (
 )
 from rafter_core.state_machine import Update
 from rafter_kv.data.machine.machine import KeyValueMachine
+from rafter_kv.data.state.feed_definition import FeedDefinition
+from rafter_kv.data.state.key_changes import COMMAND
+from rafter_kv.data.state.observed_keys import KeyObserver
+from rafter_kv.results import Arguments
+from rafter_kv.slot_table import initial_table
 
 PUSH, DELETE, TRY = (b"RPUSH", b"k", b"a"), (b"DEL", b"k"), (b"BLPOP", b"k", b"0")
 
@@ -71,3 +76,24 @@ def test_a_try_runs_before_a_large_transaction_and_not_within_it() -> None:
     batches = [Batch(1, 7, 1, 1, [PUSH]), Batch(1, 7, 2, 1, unit), Batch(1, 8, 1, 1, [TRY])]
     results = results_of(KeyValueMachine(), with_tries(pack_payload(1, batches), [1, 0, 2, 0]))
     assert (results[1][1:], results[2]) == ([1, b"b"], [[b"k", b"a"]])
+
+
+class Export(KeyObserver):
+    """Observes commands, as the leader does during a slot migration."""
+
+    def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
+        pass
+
+
+def test_a_leader_that_appends_to_a_feed_in_smaller_slices_tries_no_more_often() -> None:
+    definition = FeedDefinition(0, b"feed", b"*", "A", False, 100, 0).pack()
+    create = (b"RAFTER.FEEDCREATE", definition, b"7", b"0", b"1", initial_table(1).pack())
+    tries = [(b"BLPOP", b"d", b"0"), (b"BLMOVE", b"k", b"d", b"LEFT", b"LEFT", b"0")]
+    batches = [Batch(1, 7, 2, 1, [PUSH, (b"DEL", b"k", b"d")]), Batch(1, 8, 1, 1, tries)]
+    payload = with_tries(pack_payload(1, batches), [0, 1, 1, 0], [0, 1, 1, 1])
+    leader, follower = KeyValueMachine(), KeyValueMachine()
+    for machine in (leader, follower):
+        results_of(machine, pack_payload(1, [Batch(1, 7, 1, 1, [create])]))
+    leader.databases.first.observe(Export(COMMAND))
+    assert results_of(leader, payload, batches) == results_of(follower, payload)
+    assert leader.hash() == follower.hash()
