@@ -180,7 +180,9 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         return self._plain.get_write_buffer_size()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:  # noqa: ANN401 - as the base's
-        """Return information about the socket."""
+        """Return information about the socket, or for "close_notify" whether that was read."""
+        if name == "close_notify":
+            return self._session.is_closed_by_peer
         return self._plain.get_extra_info(name, default)
 
     # The end of a connection ----------------------------------------------------------------------

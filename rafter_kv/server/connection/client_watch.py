@@ -190,17 +190,17 @@ class ClientWatch:
     def wait_before_close(self) -> tuple[float, bool]:
         """Return the time from the last request to the client's close, and whether it is exact.
 
-        It is an upper bound after a reset, which has no time, and with TLS, whose close is data
-        too. It is 0 if it is not known: on a Unix socket, and if the last segment may be the
-        acknowledgement of a reply.
+        It is an upper bound after a reset, which has no time, and after the close_notify of
+        TLS, which is data too. It is 0 if it is not known: on a Unix socket, and if the last
+        segment may be the acknowledgement of a reply.
         """
         state, sent_ms, received_ms, heard_ms = self._tcp_info(_TCP_TIMES) or (0, 0, 0, 0)
-        has_tls = self.transport.get_extra_info("ssl_object") is not None
-        asked_ms = max(sent_ms, received_ms) if has_tls else received_ms
+        has_notified = self.transport.get_extra_info("close_notify")  # None without TLS
+        asked_ms = max(sent_ms, received_ms) if has_notified else received_ms
         seconds = max(0, asked_ms - (heard_ms if state == _TCP_CLOSE_WAIT else 0)) / 1000
         if sent_ms < received_ms and seconds >= TIMEOUT_SECONDS_MIN:
             return 0.0, False
-        return seconds, state == _TCP_CLOSE_WAIT and not has_tls
+        return seconds, state == _TCP_CLOSE_WAIT and has_notified is None
 
     def _socket(self) -> socket.socket:
         found: socket.socket = self.transport.get_extra_info("socket")

@@ -238,7 +238,7 @@ RESET, CLOSED = 7, 8
 
 
 def watch_on(stream, *, has_tls=False):
-    extra = {"socket": stream, "ssl_object": object() if has_tls else None}
+    extra = {"socket": stream, "close_notify": True if has_tls else None}
     return ClientWatch(RespConnection(FakeFrontEnd()), asyncio.Transport(extra), None)
 
 
