@@ -115,6 +115,20 @@ def test_nothing_runs_behind_a_write_that_an_outage_has_failed_unseen(groups):
         assert lengths(cluster, node) == [0, 0]
 
 
+@pytest.mark.parametrize("groups", [1, 2])
+def test_no_message_is_published_behind_a_write_that_has_failed_unseen(groups):
+    with scripted(groups=groups, settings=TIMEOUT) as cluster, failover(cluster) as node:
+        subscriber, client = Client(cluster, node), Client(cluster, node)
+        subscriber.send("SUBSCRIBE jobs")
+        let_pass(cluster, 0.05)
+        client.send("CLIENT REPLY OFF\r\nRPUSH b first\r\nPUBLISH jobs pushed")
+        let_pass(cluster, 2.0)
+        assert client.is_closed
+        assert not subscriber.is_closed
+        assert b"jobs" in subscriber.received
+        assert b"pushed" not in subscriber.received
+
+
 @pytest.mark.parametrize("seconds", [SHORT_SECONDS, LONG_SECONDS])
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_a_standstill_drops_nothing_of_the_clients_that_do_not_wait(is_leader, seconds):
