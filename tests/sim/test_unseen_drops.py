@@ -129,6 +129,16 @@ def test_no_message_is_published_behind_a_write_that_has_failed_unseen(groups):
         assert b"pushed" not in subscriber.received
 
 
+def test_the_error_of_a_script_is_no_failure_of_the_server():
+    with scripted(nodes=1) as cluster:
+        client = Client(cluster, 1)
+        client.send("CLIENT REPLY OFF\r\nEVAL \"return redis.error_reply('BUSY worker')\" 0")
+        let_pass(cluster, 0.5)
+        client.send("INCR later")
+        let_pass(cluster, 0.5)
+        assert ask(cluster, 1, "GET later") == ["1"]
+
+
 @pytest.mark.parametrize("seconds", [SHORT_SECONDS, LONG_SECONDS])
 @pytest.mark.parametrize("is_leader", [False, True])
 def test_a_standstill_drops_nothing_of_the_clients_that_do_not_wait(is_leader, seconds):
