@@ -91,7 +91,11 @@ class _AbandonedGate(_ClosingGate):
     def is_active(self, connection: ClientConnection) -> bool:
         return connection.is_abandoned()
 
-    def take(self, connection: ClientConnection, commands: list[list[bytes]]) -> list[list[bytes]]:  # noqa: ARG002
+    def take(
+        self,
+        connection: ClientConnection,  # noqa: ARG002
+        commands: list[list[bytes]],
+    ) -> list[list[bytes]]:
         words = [word.upper() for word in commands[0][:2]]
         return take_from(commands, int(words == [b"CLIENT", b"REPLY"]))
 

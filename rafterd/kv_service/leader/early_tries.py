@@ -10,7 +10,7 @@ That is always a valid order, since the connection of a try has no other unanswe
 try never runs within a transaction, nor before a script or a WATCH that the leader has evaluated.
 """
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, final
 
 from rafter_core.slices import as_list
 from rafter_kv.data.command_spec import Trait
@@ -37,19 +37,35 @@ _HARMLESS: Final = names_with(Trait.SETS_LIFETIME) | {
 """Producers and consumers send these all the time, and seldom for a member that is awaited."""
 
 
-class Use(NamedTuple):
+@final
+class Use:
     """What a write does to a key with waiters."""
 
-    position: int
-    """That of the write, or of its transaction, among the writes of the batch."""
-    place: Place
-    change: int
-    """TRY, REMOVAL, or the number of members that it is about to add."""
-    group: str
-    """The group of the command, and so the type that it may leave; empty if it deletes the key."""
+    __slots__ = ("change", "group", "place", "position")
+
+    def __init__(self, position: int, place: Place, change: int, group: str) -> None:
+        self.position = position
+        """That of the write, or of its transaction, among the writes of the batch."""
+        self.place = place
+        self.change = change
+        """TRY, REMOVAL, or the number of members that it is about to add."""
+        self.group = group
+        """The group of the command, and so the type that it may leave; empty if it deletes."""
 
 
-def uses_in(request: Request, places: dict[Place, Any]) -> list[Use]:
+def has_push(request: Request) -> bool:
+    """Return whether a request may add members to a queue. It looks at no key."""
+    last = b""
+    for marked in as_list(request.batch.commands):
+        name = word_at(marked, 0)
+        if name != last:  # a batch mostly repeats a name
+            last = word_at(split_database(marked)[1], 0)
+            if last in _PUSHES or last in _MOVES:
+                return True
+    return False
+
+
+def uses_in(request: Request, places: dict[Place, Any], *, with_pushes: bool = True) -> list[Use]:
     """Return how a request uses some keys; nothing for WATCH, or a cross-group transaction.
 
     The pushes of a transaction come last, since no waiter is served before its removals.
@@ -64,6 +80,8 @@ def uses_in(request: Request, places: dict[Place, Any]) -> list[Use]:
             start, end = at, transaction_end(marked, at)
         database, command = split_database(marked)
         name = word_at(command, 0)
+        if not with_pushes and name in _PUSHES:
+            continue
         position = ONLY_KEY.get(name, 0)
         if 0 < position < len(command) and (database, word_at(command, position)) not in places:
             continue
@@ -80,13 +98,13 @@ def uses_in(request: Request, places: dict[Place, Any]) -> list[Use]:
                 step = 1 if name in (b"LPUSH", b"RPUSH") else 2 if name == b"ZADD" else len(command)
                 uses.append(Use(start, place, max(1, (len(command) - 2) // step), spec.group))
             elif spec.blocking is not None:
-                if at == start and must_block(marked, [NO_ARRAY]):
+                if at == start and (spec.group != "stream" or must_block(marked, [NO_ARRAY])):
                     uses.append(Use(at, place, TRY, ""))
             elif name not in _HARMLESS:
                 uses.append(
                     Use(start, place, REMOVAL, "" if Trait.DELETES in spec.traits else spec.group)
                 )
-    return sorted(uses, key=lambda use: (use.position, use.change > 0))
+    return sorted(uses, key=lambda use: (use.position, use.change > 0)) if with_pushes else uses
 
 
 def _watches(request: Request) -> bool:
@@ -117,9 +135,9 @@ def early_tries(writes: list[Request], places: dict[Place, Any]) -> list[list[in
         if request.timestamp_ms or _watches(request):
             removals.clear()
             continue
-        for position, place, change, _ in uses_in(request, places):
-            if change == REMOVAL:
-                removals.setdefault(place, {})[at, position] = None
-            elif change == TRY and len(tries) < EARLY_TRIES_MAX:
-                tries += [[*removal, at, position] for removal in removals.get(place, ())]
+        for use in uses_in(request, places, with_pushes=False):
+            if use.change == REMOVAL:
+                removals.setdefault(use.place, {})[at, use.position] = None
+            elif use.change == TRY and len(tries) < EARLY_TRIES_MAX:
+                tries += [[*removal, at, use.position] for removal in removals.get(use.place, ())]
     return tries[:EARLY_TRIES_MAX]
