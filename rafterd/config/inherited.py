@@ -12,10 +12,12 @@ INHERITED_KEYS: Final = (
     "client.keepalive_seconds", "client.sentinel_name", "peer.frame_bytes_max",
     "peer.pending_bytes_max", "peer.node_bytes_max", "peer.handshake_seconds", "peer.tls_name",
     "raft.tick_milliseconds", "raft.batches_in_flight_max", "raft.message_bytes_max",
+    "client.close_when_cut_off",
 )  # fmt: skip
 """Its own configuration overrides them. The parameters of CONFIG SET follow at run time."""
 
 
 def inherited_settings(config: Config) -> dict[str, str]:
     """Return the values as they would stand on a command line."""
-    return {key: str(SETTINGS[key].value(config)) for key in INHERITED_KEYS}
+    values = {key: SETTINGS[key].value(config) for key in INHERITED_KEYS}
+    return {key: str(v).lower() if isinstance(v, bool) else str(v) for key, v in values.items()}

@@ -9,10 +9,12 @@ have sent their commands again elsewhere. So these must not run here any more.
 - If that took as long as a cut-off node waits, it drops all connections, since a paused machine
   misses the closes too. A shard that was computing has missed none, and keeps its clients.
 
-A single node drops nothing: its clients have nowhere else to go.
+A single node drops nothing: its clients have nowhere else to go. A gateway watches only for a
+standstill, since its clients rely on their connections during an outage.
 """
 
 import logging
+from collections.abc import Callable
 from functools import partial
 from math import inf
 from operator import methodcaller
@@ -49,11 +51,12 @@ class CutOffWatch:
         environment: Environment,
         poll_ms: int,
         down_after_ms: int,
+        on_standstill: Callable[[], None] = lambda: None,
     ) -> None:
         self._shard, self._shared = boot.shard, boot.shared
         self._clients, self._turns = front.clients, front.messages.turns
         self._environment = environment
-        self._port = port
+        self._port, self._on_standstill = port, on_standstill
         self._is_enabled = boot.config.client.close_when_cut_off
         self._poll_seconds = poll_ms / 1000
         self._deadline: PollDeadline | None = None
@@ -62,11 +65,11 @@ class CutOffWatch:
             self._close_seconds = max(down_after_ms, _CLOSE_MS) / 1000
         self._away_seconds = down_after_ms / 1000 + self._close_seconds if self._is_enabled else inf
         self._ran_seconds = self._cpu_seconds = self._examines_until_seconds = 0.0
-        self._turns.on_overdue = partial(self._note_running, has_peers=True)
+        self._turns.on_overdue = partial(self.note_running, has_peers=True)
 
     def poll(self, view: SentinelView, *, has_peers: bool) -> None:
         """Tell /readyz whether the node is cut off. If that lasts, close all connections."""
-        self._note_running(has_peers=has_peers)
+        self.note_running(has_peers=has_peers)
         now_seconds = self._environment.monotonic_seconds()
         has_joined = view.master is not None or self._shared.feature_level > 0
         is_cut_off = view.is_cut_off and has_joined
@@ -82,7 +85,7 @@ class CutOffWatch:
             for connection in [*self._clients.connections.values()]:
                 connection.close_after_replies()
 
-    def _note_running(self, *, has_peers: bool) -> None:
+    def note_running(self, *, has_peers: bool) -> None:
         """Handle a standstill that has just ended. Until then, `Turns` holds all commands back."""
         if not has_peers:
             self._turns.due_seconds = inf
@@ -95,6 +98,7 @@ class CutOffWatch:
             away_seconds = self._away_seconds if is_long else inf
             self._clients.examine = methodcaller("drop_if_stale", away_seconds)
             self._examines_until_seconds = now_seconds + _BACKLOG_SECONDS
+            self._on_standstill()
             if is_long:
                 self._note_disconnection("this node has stood still")
             for connection in [*self._clients.connections.values()]:

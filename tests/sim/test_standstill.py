@@ -1,11 +1,12 @@
-"""A node that has stood still runs no command that its client has given up."""
+"""A node or gateway that has stood still runs no command that its client has given up."""
 
 import asyncio
 import dataclasses
 
 import pytest
 
-from tests.sim.plans import CLIENT_PORT
+from tests.sim.gateways import GATEWAY
+from tests.sim.plans import CLIENT_PORT, host_of
 from tests.sim.scripted import ask, let_pass, scripted
 
 SHORT_SECONDS, LONG_SECONDS = 2.0, 7.0
@@ -15,9 +16,7 @@ class Client(asyncio.Protocol):
     def __init__(self, cluster, node):
         self.received, self.is_closed = b"", False
         self._loop = loop = cluster._make_loop("of a client")
-        loop.create_task(
-            loop.create_connection(lambda: self, cluster.nodes[node].host, CLIENT_PORT)
-        )
+        loop.create_task(loop.create_connection(lambda: self, host_of(node), CLIENT_PORT))
         let_pass(cluster, 0.05)
 
     def connection_made(self, transport):
@@ -37,7 +36,7 @@ class Client(asyncio.Protocol):
 
 
 def freeze(cluster, node, seconds):
-    for loop in cluster.nodes[node].loops:
+    for loop in (cluster.nodes | cluster.gateways)[node].loops:
         loop.pause(seconds)
 
 
@@ -126,3 +125,38 @@ def test_a_single_node_drops_nothing():
         let_pass(cluster, LONG_SECONDS)
         assert ask(cluster, 1, "GET count") == ["1"]
         assert not patient.is_closed
+
+
+def test_a_thawed_gateway_drops_only_the_commands_that_were_given_up():
+    with scripted(nodes=1, gateways=1) as cluster:
+        gone, patient, hasty, deaf = (Client(cluster, GATEWAY) for _ in range(4))
+        freeze(cluster, GATEWAY, SHORT_SECONDS)
+        gone.send("INCR gone")
+        patient.send("INCR patient")
+        hasty.send("INCR hasty")
+        hasty.close()
+        deaf.send("CLIENT REPLY OFF\r\nINCR deaf")
+        let_pass(cluster, 0.5)
+        gone.close()
+        deaf.close()
+        let_pass(cluster, SHORT_SECONDS + 1)
+        assert ask(cluster, 1, "GET gone", "GET hasty", "GET deaf") == ["None", "1", "1"]
+        assert (patient.received, patient.is_closed) == (b":1\r\n", False)
+
+
+@pytest.mark.parametrize("seconds", [SHORT_SECONDS, 15.0])
+def test_a_thawed_gateway_serves_no_user_that_was_deleted_meanwhile(seconds):
+    settings = {"client.close_when_cut_off": False}
+    with scripted(nodes=1, gateways=1, settings=settings) as cluster:
+        assert ask(cluster, 1, "ACL SETUSER leaver on >secret ~* +@all") == ["OK"]
+        old, other = Client(cluster, GATEWAY), Client(cluster, GATEWAY)
+        old.send("AUTH leaver secret")
+        let_pass(cluster, 0.1)
+        freeze(cluster, GATEWAY, seconds)
+        other.send("AUTH leaver secret")
+        old.send("INCR count")
+        assert ask(cluster, 1, "ACL DELUSER leaver") == ["1"]
+        let_pass(cluster, seconds + 1)
+        assert old.is_closed
+        assert other.received.startswith(b"-WRONGPASS")
+        assert ask(cluster, GATEWAY, "GET count") == ["None"]

@@ -25,7 +25,7 @@ from rafter_kv.server.front_end.poll_deadline import PollDeadline
 from rafter_kv.server.front_end.wait_reasons import WaitReason
 from rafter_kv.version import OWN_CLIENT_NAMES
 
-_LEVEL_POLL_SECONDS: Final = 0.02
+_POLL_SECONDS: Final = 0.02
 _LEVEL_WAIT_SECONDS: Final = 4.0
 """A client that has waited this long does not wait again. Many give up after 5 s."""
 _CLOSE_SECONDS: Final = 1.0
@@ -100,6 +100,23 @@ class _AbandonedGate(_ClosingGate):
         return take_from(commands, int(words == [b"CLIENT", b"REPLY"]))
 
 
+class _DoubtGate(Gate):
+    """Holds all commands while the users may be outdated."""
+
+    def is_active(self, connection: ClientConnection) -> bool:
+        return connection.front_end.clients.doubts > 0
+
+    def take(
+        self,
+        connection: ClientConnection,  # noqa: ARG002
+        commands: list[list[bytes]],
+    ) -> list[list[bytes]]:
+        return take_from(commands, 0)
+
+    def wait(self, connection: ClientConnection, hold: ConnectionHold) -> None:
+        connection.call_later(_POLL_SECONDS, hold.end)
+
+
 class _CutOffGate(_ClosingGate):
     """At a node that is cut off from its cluster, the connection closes without a reply.
 
@@ -165,11 +182,12 @@ class _LevelGate(Gate):
         now_seconds = connection.front_end.slices.now_seconds()
         deadline = connection.level_deadline or PollDeadline(_LEVEL_WAIT_SECONDS, now_seconds)
         connection.level_deadline = deadline
-        connection.call_later(deadline.pause(_LEVEL_POLL_SECONDS), hold.end)
+        connection.call_later(deadline.pause(_POLL_SECONDS), hold.end)
 
 
 GATES: Final[list[Gate]] = [
     _AbandonedGate(WaitReason.TURN, 0.0),
+    _DoubtGate(WaitReason.CUT_OFF),
     _PermissionGate(WaitReason.TURN),
     _CutOffGate(WaitReason.CUT_OFF, _CLOSE_SECONDS),
     _LoadingGate(WaitReason.TURN),

@@ -4,7 +4,8 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
@@ -13,6 +14,7 @@ from rafter_kv.server.front_end.discovery.topology import shard_identity
 from rafter_kv.server.front_end.gateway import NEEDS_NODE
 from rafter_kv.server.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport.payload import PayloadError
+from rafterd import __version__
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.messages import MessageReader, Publication
@@ -20,6 +22,7 @@ from rafterd.config.secret_file import own_login
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.placement import SYSTEM_GROUP
+from rafterd.sentinel.cut_off_watch import CutOffWatch
 from rafterd.sentinel.port import SentinelPort, sentinel_port
 from rafterd.serving.administration import Administration
 from rafterd.serving.listeners import ClientListeners
@@ -28,12 +31,16 @@ from rafterd.shard.draining import ClientDrain
 from rafterd.shard.gateway.host import GatewayHost
 from rafterd.shard.gateway.queries import NodeQueries
 from rafterd.shard.gateway.settings import GatewaySettings
-from rafterd.shard.guest_desk import AskStatus
+from rafterd.shard.guest_desk import AskStatus, Greet
 from rafterd.shard.guest_login import gateway_user, make_login
 from rafterd.shard.memory.process_metrics import publish_peers
 from rafterd.shard.startup import make_hello
 
 logger = logging.getLogger(f"rafter.{__name__}")
+
+_POLL_MS: Final = 100
+_DOWN_MS: Final = 1000
+"""About as long as a node takes to find itself cut off."""
 
 
 class GatewayServices(ClientServices[GatewayHost]):
@@ -73,6 +80,10 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._sentinel = self._make_sentinel()
         self._listeners = ClientListeners(boot, front, loop, environment, self._sentinel.connect)
         self.drain = ClientDrain(boot, host, front, self._listeners)
+        poll_ms = max(_POLL_MS, config.raft.tick_milliseconds)
+        self._standstill = CutOffWatch(
+            boot, front, self._sentinel, environment, poll_ms, _DOWN_MS, self._doubt_users
+        )
         self._refusals = 0
         self._login = own_login(config, os.environ)
         host.registry.make_login = lambda asked: make_login(front.clients.users, self._login, asked)
@@ -141,6 +152,26 @@ class GatewayServices(ClientServices[GatewayHost]):
         needs_user = self._settings.are_users_known and not self._config.peer.has_tls
         if needs_user and gateway_user(self.front.clients.users, self._login[0]) is None:
             self._start_again("its user was deleted or disabled, or has lost +rafter.node|gateway")
+
+    def keep_time(self) -> None:
+        """Also notice a standstill."""
+        self._standstill.note_running(has_peers=True)
+        super().keep_time()
+
+    def _doubt_users(self) -> None:
+        """Hold commands until a node answers, or the request timeout has passed.
+
+        Changes of users have not waited for this gateway. A node sends them before its answer.
+        """
+        clients = self.front.clients
+        clients.doubts += 1
+        for connection in clients.connections.values():
+            connection.is_checked = True
+
+        def end_doubt(_greeting: object) -> None:
+            clients.doubts -= 1
+
+        self._queries.request(partial(Greet, version=__version__), end_doubt, is_write=False)
 
     def _look_at_refusals(self) -> None:
         """Ask the supervisor for a new start, if no attempt to connect can succeed without one."""
