@@ -18,6 +18,8 @@ from rafterd import __version__
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.messages import MessageReader, Publication
+from rafterd.cluster_map.settings_changes import Settings
+from rafterd.cluster_settings.document import Document
 from rafterd.config.secret_file import own_login
 from rafterd.counters import Counter
 from rafterd.multiraft.engine.environment import Environment
@@ -85,6 +87,7 @@ class GatewayServices(ClientServices[GatewayHost]):
             boot, front, self._sentinel, environment, poll_ms, _DOWN_MS, self._doubt_users
         )
         self._refusals = 0
+        self._lineage = ""
         self._login = own_login(config, os.environ)
         host.registry.make_login = lambda asked: make_login(front.clients.users, self._login, asked)
         host.admin.add(self._leaders.handlers, self._queries.handlers, self._settings.handlers)
@@ -121,7 +124,10 @@ class GatewayServices(ClientServices[GatewayHost]):
             publication = self._reader.read(item)
             if not isinstance(publication, Publication):
                 raise PayloadError("a gateway takes only maps")
-            self._map.receive(node, shard, publication)
+            if self._is_other_history(publication.settings):
+                self._start_again("the cluster was recovered")
+            else:
+                self._map.receive(node, shard, publication)
         publication, places = self._map.publication, self.places
         self._shared.set_nodes([record.node for record in publication.nodes])
         self._shared.set_feature_level(max(self._shared.feature_level, publication.feature_level))
@@ -132,6 +138,17 @@ class GatewayServices(ClientServices[GatewayHost]):
                 self.host.router.set_members(group, places.holders(group))
         self._route_by(publication.sharding)
         self._settings.follow(publication.settings)
+
+    def _is_other_history(self, settings: Settings) -> bool:
+        """Return whether a recovery lies between these settings and those of earlier maps.
+
+        Versions and terms of two histories cannot be compared.
+        """
+        if settings == self._map.publication.settings:
+            return False
+        lineage = Document.unpack(settings.document, []).lineage or self._lineage
+        self._lineage = self._lineage or lineage
+        return lineage != self._lineage
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Follow a link to a shard of a node."""

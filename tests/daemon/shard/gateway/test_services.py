@@ -5,14 +5,18 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from rafter_kv.client.cluster_status import parse_status, records_of
 from rafter_kv.server.commands.configuration import IGNORED_DEFAULTS
 from rafter_kv.server.front_end.gateway import NEEDS_NODE
 from rafter_transport.payload import Channel
 from rafterd import __version__
+from rafterd.cluster_settings.document import Document
 from rafterd.cluster_settings.writer import SPREAD_SECONDS
 from rafterd.config.parameters import PARSERS
+from rafterd.counters import Counter
 from rafterd.multiraft.leaders.leadership import Lead
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.pubsub import absence
@@ -270,6 +274,28 @@ def test_a_node_takes_no_order_from_a_gateway(tmp_path: Path) -> None:
                 gateway.exchanger.flush()
                 await until(lambda made=made: gateway.exchanger.counters.links_up_total > made)  # type: ignore[misc]  # a default
                 assert counters.bad_frames_total == closed + 1
+
+    run(main())
+
+
+@pytest.mark.parametrize("later", [-1, 0, 1])
+def test_a_gateway_starts_again_after_a_recovery_whatever_the_versions(
+    tmp_path: Path, later: int
+) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            await bench.admin.call("ACL SETUSER app on")
+            gateway, _ = await bench.start_gateway()
+            node, known = bench.node.services, gateway._map.publication
+            client = await bench.connect(gateway._config.client.port)
+            document = Document.unpack(known.settings.document, [])
+            for lineage, starts_again in (document.lineage, 0), (UNSET, 0), ("recovered", 1):
+                document.lineage, version = lineage, known.settings.version + later
+                settings = replace(known.settings, version=version, document=document.pack())
+                sent = replace(known, settings=settings)
+                node.exchanger.post(gateway._config.node.id, 0, Channel.CLUSTER_MAP, sent)
+                await client.call("GET key")
+                assert gateway._shared.get(0, Counter.NEEDS_INVITATION) == starts_again
 
     run(main())
 
