@@ -48,12 +48,19 @@ def _path(chain: list[_Certificate], authorities: list[_Certificate]) -> list[_C
     return path
 
 
-def _read(path: str | Path) -> list[_Certificate]:
+def certificates_in(path: str | Path) -> list[bytes]:
+    """Return the certificates of a PEM file as DER; none if it is unset or unreadable."""
     try:
-        blocks = _PEM.findall(Path(path).read_bytes()) if path else []
-        return [_parse(base64.b64decode(block)) for block in blocks]
+        return [*map(base64.b64decode, _PEM.findall(Path(path).read_bytes()))] if path else []
     except (OSError, ValueError):
         return []  # OpenSSL decides whether a file can be used
+
+
+def _read(path: str | Path) -> list[_Certificate]:
+    try:
+        return [*map(_parse, certificates_in(path))]
+    except ValueError:
+        return []
 
 
 def _parse(encoded: bytes) -> _Certificate:

@@ -123,6 +123,7 @@ class _Attempt:
             on_lost=self._lost,
             tls=None if tls is None else tls.session(is_server=False),
             handshakes=None if tls is None else tls.handshakes,
+            sessions=None if tls is None else tls.sessions,
             loop=loop,
         )
 

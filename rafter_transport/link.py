@@ -12,7 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_transport.counters import round_trip_seconds
 from rafter_transport.framing import Budget, FrameDecoder, FrameError, frame_header
-from rafter_transport.tls import TlsRefusedError
+from rafter_transport.tls import OpenSessions, TlsRefusedError
 from rafter_transport.tls_handshakes import TlsHandshakes
 from rafter_transport.tls_session import TlsSession, describe
 
@@ -80,12 +80,13 @@ class SocketLink:
 
     With `tls` the frames are encrypted. `on_made` is called before the TLS handshake, `on_secure`
     after it. Frames that are sent earlier are lost; the peer's frames come later. The handshake
-    takes turns with the other `handshakes`, if these are given.
+    takes turns with the other `handshakes`, if these are given. The link is among `sessions` until
+    it has ended.
     """
 
     __slots__ = ("_budget", "_decoder", "_handshakes", "_held_bytes", "_is_closing", "_loop",
-                 "_on_lost", "_on_made", "_on_secure", "_tls", "_transport", "_undelivered",
-                 "error", "heard_seconds", "lost", "on_frame")  # fmt: skip
+                 "_on_lost", "_on_made", "_on_secure", "_sessions", "_tls", "_transport",
+                 "_undelivered", "error", "heard_seconds", "lost", "on_frame")  # fmt: skip
 
     def __init__(
         self,
@@ -97,6 +98,7 @@ class SocketLink:
         on_secure: Callable[["SocketLink"], None] | None = None,
         tls: TlsSession | None = None,
         handshakes: TlsHandshakes | None = None,
+        sessions: OpenSessions | None = None,
         loop: asyncio.AbstractEventLoop,
     ) -> None:
         self.on_frame = on_frame
@@ -115,6 +117,9 @@ class SocketLink:
         self.heard_seconds = loop.time()
         self._transport: asyncio.Transport | None = None
         self._is_closing = False
+        self._sessions = sessions
+        if sessions is not None and tls is not None:
+            sessions[tls] = self.abort
 
     @property
     def is_closing(self) -> bool:
@@ -231,6 +236,8 @@ class SocketLink:
         self.on_frame = ignore
         self._on_lost = ignore
         self._on_made = self._on_secure = None
+        if self._sessions is not None and self._tls is not None:
+            self._sessions.pop(self._tls, None)
 
     # Called by the loop ---------------------------------------------------------------------------
 

@@ -50,7 +50,7 @@ class NodeTls:
         return TlsUpdate(peer, self._read_client())
 
     def use(self, update: TlsUpdate) -> None:
-        """Use the new contexts for new connections. Open connections do not change."""
+        """Use the new contexts for new connections. For open ones, see `PeerTls.use`."""
         if self.peer is not None and update.peer is not None:
             self.peer.use(update.peer)
         self._client_context = update.client

@@ -124,7 +124,8 @@ class GuestDesk:
         hello = self._host.exchanger.guests.get(guest)
         if hello is not None and guest not in self._rows:
             client = format_address(hello.client_host, hello.client_port)
-            row = GuestRow(guest, hello.peer_host, client, greet.version, hello.feature_level)
+            level, expiry = hello.feature_level, self._host.exchanger.guest_expiry(guest)
+            row = GuestRow(guest, hello.peer_host, client, greet.version, level, expiry)
             self._rows[guest], self._is_shared = row, False
         is_serving = self._shared.get(0, Counter.STATE) == ShardState.SERVING
         if is_serving and not self._front.clients.awaits_users:

@@ -308,7 +308,7 @@ def test_a_hello_in_the_same_bytes_as_the_end_of_tls_is_taken(
 
 @pytest.mark.slow
 @every_loop
-def test_new_connections_use_the_new_certificates_and_open_ones_stay(
+def test_links_survive_a_renewal_and_a_further_ca_but_not_the_removal_of_theirs(
     loop_kind: str, authority: Authority
 ) -> None:
     async def main() -> None:
@@ -318,17 +318,19 @@ def test_new_connections_use_the_new_certificates_and_open_ones_stay(
         other = Peer(make_hello(2), nodes, tls=tls[2])
         async with one, other:
             await exchange(one, other)
-            new = Authority(authority.directory)  # in the place of the old one
-            new.issue("node-1")
+            authority.issue("node-1")
+            further = Authority(authority.directory, "further").ca.read_bytes()
+            authority.ca.write_bytes(further + authority.ca.read_bytes())
             tls[1].use(tls[1].read())
             one.send(2, 0, Channel.RAFT, b"still here")
             await other.recorder.until(lambda: b"still here" in other.recorder.of(Channel.RAFT))
             assert one.recorder.states == [(2, 0, True)]
             # Node 2 still shows the old one, so it cannot come back before it reloads as well.
-            for peer_link, _ in list(one.exchanger._remote_links._peer_links.values()):
-                assert peer_link.socket_link is not None
-                peer_link.socket_link.abort()
+            new = Authority(authority.directory)  # in the place of the old one
+            new.issue("node-1")
+            tls[1].use(tls[1].read())
             await one.until_down(2)
+            await other.until_down(1)
             await until(lambda: one.exchanger.counters.tls_refused_total > 0)
             assert not one.exchanger.is_up(2, 0)
             new.issue("node-2")
@@ -336,6 +338,7 @@ def test_new_connections_use_the_new_certificates_and_open_ones_stay(
             await one.until_up(2)
             one.send(2, 0, Channel.RAFT, b"again")
             await other.recorder.until(lambda: b"again" in other.recorder.of(Channel.RAFT))
+        await until(lambda: not (tls[1].sessions or tls[2].sessions))
 
     run(loop_kind, main())
 

@@ -70,7 +70,7 @@ class CarelessTls(PeerTls):
 
     def __init__(self, contexts: Any) -> None:
         self._contexts = contexts
-        self.handshakes = TlsHandshakes()
+        self.handshakes, self.sessions = TlsHandshakes(), {}
 
     def check(self, certificate: dict[str, Any] | None, node: int) -> None:
         return None

@@ -270,6 +270,13 @@ def _expiring(status: ClusterStatus, days: int) -> Iterator[str]:
     for row in status.nodes:
         if expires_within(expiry := number_of(row.get("certificate_expiry")), days):
             yield f"a certificate of node {cell_text(row.get('id'))} {expiry_text(expiry)}"
+    hosts: dict[int, set[str]] = {}  # gateways share certificates
+    for row in records_of(status.others.get("gateways", [])):
+        if expires_within(expiry := number_of(row.get("certificate_expiry")), days):
+            hosts.setdefault(expiry, set()).add(cell_text(row.get("host")))
+    for expiry, found in sorted(hosts.items()):
+        more = f" and {len(found) - 1} more" if len(found) > 1 else ""
+        yield f"the certificate of the gateways on {min(found)}{more} {expiry_text(expiry)}"
 
 
 def archives_of(status: ClusterStatus) -> list[Record]:

@@ -36,7 +36,7 @@ from rafter_kv.tools.cli.quorum import (
     "--certificate-days-min",
     type=click.IntRange(0, 36500),
     metavar="DAYS",
-    help="Also fail if a TLS certificate of a node expires sooner; with 0, if one has expired.",
+    help="Also fail if a certificate of a node or gateway expires sooner; with 0, if one has.",
 )
 @pass_settings
 def health(

@@ -332,7 +332,10 @@ class Node:
                     raise error
 
     async def reload_certificates(self) -> None:
-        """Reload the TLS files for new connections. On TlsError the old ones stay in use."""
+        """Reload the TLS files for new connections. On TlsError the old ones stay in use.
+
+        If an authority was removed, all links to other nodes end, and are made again.
+        """
         self.check_loop()
         tls = self.runtime.tls
         if tls is None:

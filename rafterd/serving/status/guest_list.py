@@ -13,6 +13,7 @@ class GuestRow(msgspec.Struct, frozen=True):
     client: str
     version: str
     feature_level: int
+    certificate_expiry: int = 0
 
 
 def share_guests(shared: SharedState, rows: list[GuestRow]) -> None:

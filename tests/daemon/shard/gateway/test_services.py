@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from rafter_kv.client.cluster_status import parse_status, records_of
 from rafter_kv.server.commands.configuration import IGNORED_DEFAULTS
 from rafter_kv.server.front_end.gateway import NEEDS_NODE
+from rafter_transport.certificate_expiry import expiry_of
 from rafter_transport.payload import Channel
 from rafterd import __version__
 from rafterd.cluster_settings.document import Document
@@ -20,13 +21,14 @@ from rafterd.counters import Counter
 from rafterd.multiraft.leaders.leadership import Lead
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.pubsub import absence
-from rafterd.serving.status.guest_list import shared_guests
+from rafterd.serving.status.guest_list import guest_rows, shared_guests
 from rafterd.shard.gateway.settings import USERS_NEED_NODE
 from rafterd.shard.guest_desk import Configure
 from rafterd.supervisor.metrics import Exposition, NodeCollector
 from tests.daemon.engine_bench import run
 from tests.daemon.shard.gateway.kit import bench_of
 from tests.support.waiting import until
+from tests.transport.tls_support import DAY, Authority, now
 
 HOUR = 3600
 
@@ -331,5 +333,38 @@ def test_messages_and_queries_pass_from_one_gateway_to_another(tmp_path: Path) -
             assert await subscriber.read() == [b"message", b"news", b"hello"]
             assert await publisher.call("PUBSUB NUMSUB news") == [b"news", 1]
             assert await bench.admin.call("PUBSUB CHANNELS") == [b"news"]
+
+    run(main())
+
+
+@pytest.mark.slow
+def test_a_node_shows_the_present_certificate_of_a_gateway_and_can_revoke_it(
+    tmp_path: Path,
+) -> None:
+    authority = Authority(tmp_path)
+
+    def files_of(name: str) -> dict[str, str]:
+        _, certificate, key, ca, _ = authority.files(name)
+        files = {"certificate": certificate, "key": key, "ca": ca}
+        return {f"peer__tls_{setting}": str(path) for setting, path in files.items()}
+
+    async def main() -> None:
+        async with bench_of(tmp_path / "data", **files_of("node-1")) as bench:
+            files = files_of("node-gateway")
+            gateway, _ = await bench.start_gateway(0.0, **files)
+            shared = bench.node.shared
+
+            def is_shown() -> bool:
+                expiry, _ = expiry_of(files["peer__tls_certificate"], "")
+                return [row[b"certificate_expiry"] for row in guest_rows(shared)] == [expiry]
+
+            await until(is_shown)
+            authority.issue("node-gateway", not_after=now() + DAY)
+            assert not is_shown()
+            gateway.reload_tls()
+            await until(is_shown)
+            Authority(tmp_path).issue("node-1")  # in the place of the old one
+            bench.node.services.reload_tls()
+            await until(lambda: not shared_guests(shared))
 
     run(main())

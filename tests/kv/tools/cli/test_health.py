@@ -89,9 +89,12 @@ def test_only_the_voters_count_for_the_quorum_of_group_0(server: RespServer) -> 
 def test_a_certificate_that_expires_is_a_warning_and_a_problem_only_on_request(
     server: RespServer, days: int, codes: list[int], is_named: bool
 ) -> None:
-    nodes = [node_row(1), node_row(2, certificate_expiry=int(time.time()) + days * 86400)]
-    answer_status(server, {"nodes": nodes, "groups": [GROUP]})
+    expiry = int(time.time()) + days * 86400
+    nodes = [node_row(1), node_row(2, certificate_expiry=expiry)]
+    gateways = [{"host": host, "certificate_expiry": expiry} for host in ("a", "b", "b")]
+    answer_status(server, {"nodes": nodes, "groups": [GROUP], "gateways": gateways})
     done, strict = run(server, "health"), run(server, "health", "--certificate-days-min", "7")
     assert [done.returncode, strict.returncode] == codes
     assert run(server, "health", "--certificate-days-min", "0").returncode == (days < 0)
     assert (done.stdout + done.stderr).count(b"a certificate of node 2 expire") == is_named
+    assert (done.stdout + done.stderr).count(b"the gateways on a and 1 more expire") == is_named
