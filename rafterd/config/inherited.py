@@ -15,6 +15,8 @@ INHERITED_KEYS: Final = (
     "client.close_when_cut_off",
 )  # fmt: skip
 """Its own configuration overrides them. The parameters of CONFIG SET follow at run time."""
+NEEDS_CERTIFICATES: Final = b"needs-certificates"
+"""Follows the settings in the invitation of a node that has `client.tls_ca`."""
 
 
 def inherited_settings(config: Config) -> dict[str, str]:

@@ -383,6 +383,10 @@ class GatewaySection(Section, frozen=True):
     """After SIGTERM, serve until all clients have gone, but at most this long."""
     tcp: bool = True
     """Listen on `client.listen`. Without it, clients use `client.unixsocket`."""
+    require_certificates: bool = True
+    """If the nodes require client certificates, refuse to listen on TCP without `client.tls_ca`."""
+    client_bytes_max: Annotated[int, Meta(ge=16 << 20, le=1 << 40)] = 256 << 20
+    """Upper limit of the budget for requests and unread replies: see `node.maxmemory_clients`."""
 
 
 class LogSection(Section, frozen=True):

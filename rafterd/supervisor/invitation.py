@@ -16,7 +16,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_transport.peer_log import PeerLog
 from rafterd import __version__
-from rafterd.config.inherited import INHERITED_KEYS
+from rafterd.config.inherited import INHERITED_KEYS, NEEDS_CERTIFICATES
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import LOGIN_ADVICE
 from rafterd.multiraft.address import Address
@@ -34,12 +34,24 @@ class Invitation(NamedTuple):
 
     identity: dict[str, str]
     inherited: dict[str, str]
+    needs_certificates: bool = False
+
+    def check(self, config: Config) -> None:
+        """Raise JoinError if the gateway would admit clients that the nodes refuse."""
+        is_open = config.gateway.tcp and not config.client.tls_ca
+        if self.needs_certificates and config.gateway.require_certificates and is_open:
+            raise JoinError(
+                "the nodes admit only clients with certificates: set client.tls_ca here too, use "
+                "client.unixsocket with gateway.tcp = false, or admit clients without "
+                "certificates with gateway.require_certificates = false"
+            )
 
 
 def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invitation:
     """Return the first invitation. Raises JoinError if all endpoints deny the credentials.
 
-    A thread that waits for a silent endpoint may outlive the call by ANSWER_SECONDS.
+    See also `Invitation.check`. A thread that waits for a silent endpoint may outlive the call by
+    ANSWER_SECONDS.
     """
     clients = _make_clients(config, environment)
     answers: queue.SimpleQueue[tuple[str, Invitation | Exception]] = queue.SimpleQueue()
@@ -56,6 +68,7 @@ def wait_for_invitation(config: Config, environment: Mapping[str, str]) -> Invit
         while True:
             endpoint, answer = answers.get()
             if isinstance(answer, Invitation):
+                answer.check(config)
                 return answer
             code = answer.code if isinstance(answer, ServerError) else type(answer).__name__
             (denying.add if code in _DENIALS else denying.discard)(endpoint)
@@ -94,7 +107,8 @@ def parse_invitation(reply: object) -> Invitation:
     _, token, seeds, settings = msgspec.convert(reply, tuple[int, bytes, list[bytes], list[bytes]])
     identity = {"cluster.token": token.decode(), "cluster.join": b",".join(seeds).decode()}
     pairs = (each.decode().partition("=") for each in settings)
-    return Invitation(identity, {key: text for key, _, text in pairs if key in INHERITED_KEYS})
+    inherited = {key: text for key, _, text in pairs if key in INHERITED_KEYS}
+    return Invitation(identity, inherited, NEEDS_CERTIFICATES in settings)
 
 
 def _ask(client: Client) -> Invitation | Exception:

@@ -30,7 +30,10 @@ _WITHOUT_BUFFERS: Final = (
 
 
 class ClientBudget:
-    """Connects the `ClientMemory` of one shard with the node's counters and settings."""
+    """Connects the `ClientMemory` of one shard with the node's counters and settings.
+
+    No budget exceeds `ceiling_bytes`, which takes the place of a larger memory limit.
+    """
 
     def __init__(
         self,
@@ -40,12 +43,14 @@ class ClientBudget:
         router: KvRouter,
         tracked_keys: TrackedKeys,
         messages: MessageHub,
+        ceiling_bytes: int = UNLIMITED,
     ) -> None:
         self._shared = shared
         self._counters = shared.counter_words(shard)
         self._memory = router.deferred.memory = memory
         self._tracked_keys = tracked_keys
         self._messages = messages
+        self._ceiling_bytes = ceiling_bytes
         self._maxmemory_bytes = self._configured_bytes = self._percent = self._keys_max = 0
         memory.exchange, memory.spare_bytes = self._exchange, self._spare_bytes
 
@@ -53,7 +58,7 @@ class ClientBudget:
         """Apply the settings, which have the names of CONFIG GET."""
         text = settings["maxmemory-clients"]
         self._percent = int(text[:-1]) if text.endswith("%") else 0
-        self._configured_bytes = 0 if text.endswith("%") else int(text)
+        self._configured_bytes = 0 if text.endswith("%") else min(int(text), self._ceiling_bytes)
         self._maxmemory_bytes = int(settings["maxmemory"])
         self._keys_max = int(settings["tracking-table-max-keys"]) or UNLIMITED
         self._set_limits()
@@ -107,7 +112,8 @@ class ClientBudget:
         return self._shared.total(counter) - self._counters[counter]
 
     def _node_bytes(self) -> int:
-        return self._maxmemory_bytes or self._counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED
+        node_bytes = self._maxmemory_bytes or self._counters[Counter.MEMORY_SAFE_BYTES] or UNLIMITED
+        return min(node_bytes, self._ceiling_bytes)
 
     def _set_limits(self) -> None:
         memory, tracked = self._memory, self._tracked_keys

@@ -102,3 +102,8 @@ def test_wrong_credentials_end_the_start_only_if_every_endpoint_denies_them(ask:
     assert ask(Endpoint(denied), Endpoint(Unavailable("down"), REPLY)) == INVITED
     with pytest.raises(JoinError, match="set RAFTERCLI_USER and RAFTERCLI_PASSWORD"):
         ask(Endpoint(denied), Endpoint(denied))
+
+
+def test_a_gateway_without_client_certificates_does_not_start_if_nodes_need_them(ask: Any) -> None:
+    with pytest.raises(JoinError, match="only clients with certificates"):
+        ask(Endpoint([*REPLY[:3], [b"needs-certificates"]]))

@@ -59,7 +59,7 @@ async def embedded_gateway(
     wall_error_seconds: float = 0.0,
 ) -> GatewayServices:
     """Start the services of a gateway on this loop, until `stack` ends. The caller ticks them."""
-    identity, inherited = parse_invitation(invitation)
+    identity, inherited, _ = parse_invitation(invitation)
     own = {"node.shards": "1", "client.listen": f"{HOST}:{port}", **overrides}
     config = load_config(overrides=identity | own, defaults=inherited).config
     shared = SharedState(1, config.cluster.groups, config.nodes)

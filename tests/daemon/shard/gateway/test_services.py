@@ -16,6 +16,7 @@ from rafter_transport.payload import Channel
 from rafterd import __version__
 from rafterd.cluster_settings.document import Document
 from rafterd.cluster_settings.writer import SPREAD_SECONDS
+from rafterd.config.loading import load_config
 from rafterd.config.parameters import PARSERS
 from rafterd.counters import Counter
 from rafterd.multiraft.leaders.leadership import Lead
@@ -24,6 +25,8 @@ from rafterd.pubsub import absence
 from rafterd.serving.status.guest_list import guest_rows, shared_guests
 from rafterd.shard.gateway.settings import USERS_NEED_NODE
 from rafterd.shard.guest_desk import Configure
+from rafterd.supervisor.invitation import parse_invitation
+from rafterd.supervisor.join import JoinError
 from rafterd.supervisor.metrics import Exposition, NodeCollector
 from tests.daemon.engine_bench import run
 from tests.daemon.shard.gateway.kit import bench_of
@@ -302,6 +305,24 @@ def test_a_gateway_starts_again_after_a_recovery_whatever_the_versions(
     run(main())
 
 
+def test_a_gateway_needs_client_certificates_if_its_node_does(tmp_path: Path) -> None:
+    tls = {f"client.tls_{name}": "file" for name in ("ca", "certificate", "key")}
+    unix = {"gateway.tcp": "false", "client.unixsocket": "/run/gateway.sock"}
+
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            plain, requests = load_config().config, bench.node.services._map.node_requests
+            parse_invitation(await bench.admin.call("RAFTER.NODE GATEWAY 1")).check(plain)
+            requests._config = load_config(overrides=tls).config
+            invitation = parse_invitation(await bench.admin.call("RAFTER.NODE GATEWAY 1"))
+            with pytest.raises(JoinError, match="only clients with certificates"):
+                invitation.check(plain)
+            for cure in (tls, unix, {"gateway.require_certificates": "false"}):
+                invitation.check(load_config(overrides=cure).config)
+
+    run(main())
+
+
 def test_a_node_forgets_the_subscriptions_of_a_gateway_that_has_gone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -366,5 +387,17 @@ def test_a_node_shows_the_present_certificate_of_a_gateway_and_can_revoke_it(
             Authority(tmp_path).issue("node-1")  # in the place of the old one
             bench.node.services.reload_tls()
             await until(lambda: not shared_guests(shared))
+
+    run(main())
+
+
+@pytest.mark.parametrize(("configured", "mib"), [("0", 256), ("4gb", 256), ("25%", 64), ("1mb", 1)])
+def test_the_clients_of_a_gateway_get_a_small_part_of_its_host(
+    tmp_path: Path, configured: str, mib: int
+) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path, node__maxmemory_clients=configured) as bench:
+            gateway, _ = await bench.start_gateway()
+            assert gateway.front.clients.memory.limit_bytes == mib << 20
 
     run(main())
