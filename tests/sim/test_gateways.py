@@ -155,6 +155,30 @@ def test_the_status_does_not_wait_long_for_a_frozen_first_node() -> None:
         assert cluster.world.now - began_seconds < DELAY_SECONDS_MAX
 
 
+def count_kept_results(cluster: Cluster) -> int:
+    return sum(
+        len(session.results)
+        for group in cluster._groups()
+        for replica in cluster.live_replicas(group).values()
+        if isinstance(replica.machine, KeyValueMachine)
+        for _, session in replica.machine._sessions.items()
+    )
+
+
+def test_nodes_keep_no_results_for_an_idle_gateway_whose_sessions_go_on(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("rafterd.shard.gateway.host.ACKNOWLEDGE_SECONDS", 1)
+    with scripted(nodes=1, groups=4, gateways=1) as cluster:
+        before = count_kept_results(cluster)
+        for count in (1, 2):
+            replies = ask(cluster, GATEWAY, "INCR n", *TRANSFER)
+            assert (replies[0], replies[-1]) == (f"{count}", f"[-{count}, {count}]")
+            assert count_kept_results(cluster) > before
+            let_pass(cluster, 4.0)
+            assert count_kept_results(cluster) == before
+
+
 def strike_gateway(cluster: Cluster, fault: str) -> None:
     gateway = cluster.gateways[GATEWAY]
     if fault == "cut":

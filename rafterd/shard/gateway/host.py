@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from rafter_transport.handshake import Hello
 from rafterd.boot import ShardBoot
@@ -10,6 +11,9 @@ from rafterd.multiraft.engine.environment import Environment
 from rafterd.multiraft.host.interfaces import LinkOwner
 from rafterd.shard.gateway.gathering import GatheringWaves
 from rafterd.shard.gateway.rounds import GatewayRounds
+
+ACKNOWLEDGE_SECONDS: Final = 10
+"""The period of `KvRouter.acknowledge`, which costs a log entry for each session."""
 
 
 class GatewayHost(KvRouting):
@@ -32,12 +36,22 @@ class GatewayHost(KvRouting):
         self._add_kv_routing()
         self.rounds.rerouter = self.rerouter
         self.rounds.waves = GatheringWaves(self.router, self.rounds, loop.time)
+        self._seconds = 0
 
     def tick(self) -> None:
         """Advance the repetition of commands by one tick of raft."""
         self._tick_requests()
 
+    def housekeep(self) -> None:
+        """Also let the nodes free the results that they keep for this gateway."""
+        super().housekeep()
+        self._seconds += 1
+        if self._seconds % ACKNOWLEDGE_SECONDS == 0:
+            self.router.acknowledge()
+
     async def close(self) -> None:
-        """Close the links."""
+        """Let the nodes free all results, and close the links."""
+        self.router.acknowledge(is_stopping=True)
+        self.exchanger.flush()
         self.rounds.close()
         await self.exchanger.close()

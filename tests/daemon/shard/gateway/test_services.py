@@ -3,6 +3,7 @@
 import time
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec import UNSET
@@ -399,5 +400,25 @@ def test_the_clients_of_a_gateway_get_a_small_part_of_its_host(
         async with bench_of(tmp_path, node__maxmemory_clients=configured) as bench:
             gateway, _ = await bench.start_gateway()
             assert gateway.front.clients.memory.limit_bytes == mib << 20
+
+    run(main())
+
+
+def test_a_node_keeps_no_results_for_a_gateway_that_has_stopped(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with bench_of(tmp_path) as bench:
+            gateway, port = await bench.start_gateway()
+            await (await bench.connect(port)).call("EVAL", "return string.rep('x', 9999)", "1", "a")
+            groups = bench.node.services.host.services.values()
+            machines: list[Any] = [each.replica.machine for each in groups]
+
+            def kept_bytes() -> int:
+                sessions = [each for machine in machines for _, each in machine._sessions.items()]
+                return sum(each.result_bytes for each in sessions)
+
+            assert kept_bytes() >= 9999
+            bench.running.remove(gateway)
+            await gateway.close()
+            await until(lambda: not kept_bytes())
 
     run(main())
