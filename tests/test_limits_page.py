@@ -31,7 +31,7 @@ from rafter_kv.server.transactions import coordinator, cross_group, outcomes, wa
 from rafter_kv.tools.archive import archive_table
 from rafter_kv.tools.backup import backup_settings, s3_bucket
 from rafter_transport.express.limits import ExpressLimits
-from rafter_transport.limits import GUEST_BACKLOG_BYTES
+from rafter_transport.limits import GUEST_OTHER_BYTES
 from rafterd import rpc
 from rafterd.config.schema import Config
 from rafterd.kv_service.router import lanes
@@ -121,7 +121,7 @@ SOURCE: dict[str, list[float]] = {
     "Messages queued": [publications.PENDING_BYTES_MAX],
     "Messages of other shards": [message_hub.BYTES_MAX],
     "Messages of a gateway": [publications.PENDING_BYTES_MAX],
-    "Data that a shard holds": [GUEST_BACKLOG_BYTES],
+    "Data that a shard holds": [GUEST_OTHER_BYTES],
     "`PUBSUB`": [rpc.REQUESTS_MAX],
     "Tracked keys per node": [CLIENT.tracked_keys_max],
     "Tracked keys per command": [tracked_keys.READ_KEYS_MAX],

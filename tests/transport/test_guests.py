@@ -19,7 +19,7 @@ from rafter_transport.handshake import (
     decode_answer,
     encode_hello,
 )
-from rafter_transport.limits import GUEST_BACKLOG_BYTES
+from rafter_transport.limits import GUEST_BACKLOG_BYTES, GUEST_OTHER_BYTES
 from rafter_transport.listener import CheckLogin
 from rafter_transport.liveness import KEEPALIVE
 from rafter_transport.registry import LOGIN, NodeInfo
@@ -244,9 +244,26 @@ def test_little_waits_for_a_guest_that_does_not_read() -> None:
     async def main() -> None:
         async with node_of(addresses(1)) as node:
             frozen, item = await raw_guest(node), bytes(10_000)
-            while node.exchanger.post(ID, 0, Channel.MESSAGES, item):
-                node.exchanger.flush()
-            assert node.exchanger.pending_bytes(ID, 0) < GUEST_BACKLOG_BYTES + 2 * len(item)
+            limits = {Channel.REPLY: GUEST_BACKLOG_BYTES, Channel.MESSAGES: GUEST_OTHER_BYTES}
+            for channel, limit in limits.items():
+                while node.exchanger.post(ID, 0, channel, item):
+                    node.exchanger.flush()
+                assert limit < node.exchanger.pending_bytes(ID, 0) < limit + 2 * len(item)
+            await frozen.close()
+            await node.until_down(ID)
+
+    run("uvloop", main())
+
+
+def test_long_replies_to_a_guest_leave_room_for_other_items() -> None:
+    async def main() -> None:
+        async with node_of(addresses(1)) as node:
+            frozen, post = await raw_guest(node), node.exchanger.post
+            assert post(ID, 0, Channel.REPLY, bytes(7 << 20))
+            assert post(ID, 0, Channel.REPLY, bytes(12 << 20))
+            assert not post(ID, 0, Channel.REPLY, b"waits")
+            assert post(ID, 0, Channel.WAITING, b"wake up")
+            assert node.exchanger.pending_bytes(ID, 0) < GUEST_BACKLOG_BYTES
             await frozen.close()
             await node.until_down(ID)
 

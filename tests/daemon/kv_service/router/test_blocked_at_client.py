@@ -126,6 +126,20 @@ def test_a_waiter_is_called_when_its_key_is_ready(client: int) -> None:
     assert len(cluster.sides[1].service.waiting) == len(waits) == 0
 
 
+def test_a_waiter_is_called_although_the_link_had_no_room_for_its_call() -> None:
+    cluster, waiter = Cluster(), Waiter(b"k")
+    cluster.sides[3].waits.begin(waiter, 1)
+    cluster.deliver()
+    cluster.is_cut = True
+    cluster.push(1, b"k", 1)
+    cluster.sides[1].waits.tick()
+    cluster.is_cut = False
+    for node in (1, 3):
+        cluster.sides[node].waits.tick()
+        cluster.deliver()
+    assert waiter.told == ["queued", "called"]
+
+
 def test_a_new_leader_learns_of_all_waiters() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     waits = cluster.sides[3].waits
