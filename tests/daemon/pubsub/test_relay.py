@@ -295,13 +295,34 @@ def test_pubsub_queries_include_all_gateways_once(place):
     assert bench.ask(place, lambda hub, *reply: hub.count_names(PATTERN, *reply)) == 1
 
 
-def test_queries_leave_a_frozen_relay():
+def count(bench, place, name=b"news"):
+    shard = bench.world.shards[place]
+    return shard.ask(lambda *reply: shard.hub.count_subscribers(CHANNEL, [name], *reply))
+
+
+@pytest.mark.parametrize("fault", ["stop", "freeze"])
+def test_a_count_is_complete_although_the_relay_fails(fault):
     bench = Bench()
-    bench.world.freeze(bench.relay)
-    for _ in range(2):
-        counts = bench.ask(A, lambda hub, *reply: hub.count_subscribers(CHANNEL, [b"news"], *reply))
-        bench.wait(0.1)
-    assert counts == [b"news", 2]
+    told = count(bench, A)
+    getattr(bench.world, fault)(bench.relay)
+    assert bench.world.result(told) == [b"news", 2]
+
+
+@pytest.mark.parametrize("place", [A, (3, 0)])
+def test_a_frozen_gateway_fails_only_the_counts_of_its_own_channels(place):
+    bench = Bench()
+    bench.subscribe(C, b"other")
+    bench.world.freeze(B)
+    assert bench.world.result(count(bench, place)).startswith("-TRYAGAIN")
+    assert bench.world.result(count(bench, place, b"other")) == [b"other", 1]
+
+
+def test_a_gateway_without_nodes_gives_no_count():
+    bench = Bench()
+    for node in (1, 2, 3):
+        bench.cut(node, A[0])
+    bench.wait(0.1)
+    assert bench.world.result(count(bench, A)).startswith("-TRYAGAIN")
 
 
 @pytest.mark.parametrize(
