@@ -3,7 +3,8 @@
 Programs catch up only when they reconnect. So the shard that knows of a *gap* tells the node that
 has it, and repeats that until it is acknowledged. While that node is out of reach, the other nodes
 are told too, and pass it on. A subscriber is disconnected if the message matches its subscription,
-and is not older than the confirmation.
+and is not older than the confirmation. The report precedes the later messages of its sender, on the
+link and in the receiver's queue.
 
 | Gap | Found by |
 |---|---|
@@ -101,6 +102,22 @@ class Gaps:
             for told in [node] if is_reached else dict.fromkeys([node, *self._peers.other_nodes()]):
                 self._untold[(told, _INLET), node].merge(missed)
 
+    def report_to(self, node: int, missed: Missed) -> None:
+        """Record a gap of all shards of a node or guest."""
+        if node == self._node:
+            self._report_here(missed)
+        else:
+            self.report((node, _INLET), missed)
+
+    def tell_first(self, peer: Peer) -> bool:
+        """Tell a shard of its gaps before a later message; return whether none is left untold."""
+        if not self._untold:
+            return True
+        route = (peer if peer[0] == self._node else (peer[0], _INLET)), peer[0]
+        if route in self._untold:
+            self.flush()
+        return route not in self._untold
+
     def report_everywhere(self, missed: Missed) -> None:
         """Record a gap of the whole cluster."""
         self._report_here(missed)
@@ -188,7 +205,7 @@ class Gaps:
         self._unchecked.merge(Missed(missed.channels, missed.prefixes, slots))
         if self._unchecked and not self._is_checking:
             self._is_checking = True
-            self._hub.slices.begin_soon(self._disconnecting())
+            self._hub.queue.add(self._disconnecting(), 0)
 
     def _disconnecting(self) -> Work:
         hub, since = self._hub, self._own.confirmed_seconds

@@ -5,10 +5,12 @@ import contextlib
 
 import pytest
 
+from tests.sim.gateways import GATEWAY
 from tests.sim.load import charge_for_scripts, make_long
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, bring_back, let_pass, repeat, scripted, send
+from tests.sim.survivors import strike
 
 SCRIPT = "EVAL redis.call('PUBLISH','news',redis.call('INCR',KEYS[1])) 1 count"
 EVENTS = "CONFIG SET notify-keyspace-events KEA"
@@ -24,7 +26,7 @@ class Subscriber:
         assert b"subscribe" in self._received
 
     async def _listen(self, cluster, node, line):
-        reader, writer = await asyncio.open_connection(cluster.nodes[node].host, CLIENT_PORT)
+        reader, writer = await asyncio.open_connection(cluster.entrances[node].host, CLIENT_PORT)
         with contextlib.closing(writer):
             writer.write(line.encode() + b"\r\n")
             while data := await reader.read(4096):
@@ -91,6 +93,23 @@ def test_subscribers_stay_through_handovers_under_load(line, nodes):
             let_pass(cluster, 1.3)
         count = int(ask(cluster, 1, "GET count")[0])
         assert {(each.heard, each.is_closed) for each in subscribers} == {(count, False)}
+
+
+def test_a_frozen_gateway_and_a_handover_disconnect_nobody_else():
+    with scripted(gateways=2) as cluster:
+        leader, near, far = roles(cluster)
+        frozen, *others = (
+            Subscriber(cluster, node, "SUBSCRIBE news") for node in (GATEWAY, GATEWAY + 1, far)
+        )
+        thaw = strike(cluster.entrances[GATEWAY], "freeze")
+        ask(cluster, leader, SCRIPT)
+        let_pass(cluster, 1.5)
+        assert ask(cluster, near, f"RAFTER.LEAD 1 {near}", SCRIPT) == ["OK", "None"]
+        let_pass(cluster, 1.5)
+        thaw()
+        let_pass(cluster, 0.5)
+        assert {(each.heard, each.is_closed) for each in others} == {(2, False)}
+        assert frozen.is_closed or frozen.heard == 2
 
 
 def begin_long_write(cluster, monkeypatch, node):

@@ -167,6 +167,20 @@ def test_subscribing_to_a_busy_channel_closes_nothing():
     assert not any(each.is_closed for each in clients)
 
 
+@pytest.mark.parametrize("full", [(1, 1), (2, 0)])
+def test_nobody_hears_a_later_message_before_the_gap_closes_the_connection(full):
+    world = World(NODES)
+    clients, publisher = world.subscribe_all(b"news"), world.shards[1, 0]
+    publisher.links.full[full] = 1 << 40
+    publisher.hub.tell(b"news", b"lost")
+    publisher.links.full.clear()
+    publisher.hub.tell(b"news", b"later")
+    world.run(steps=50)
+    hit = [(1, 1)] if full == (1, 1) else [(2, 0), (2, 1)]
+    for place, client in clients.items():
+        assert (len(client.pushed), client.is_closed) == ((0, True) if place in hit else (2, False))
+
+
 def test_a_cluster_without_subscribers_exchanges_nothing():
     world = World(NODES)
     world.take_posted()
