@@ -38,7 +38,7 @@ from rafterd.kv_service.router import lanes
 from rafterd.library.api import config, events, group, socket_server, values
 from rafterd.multiraft import placement, settings
 from rafterd.objects import deadlines, dict_commits, dict_state, lines, queues, shapes
-from rafterd.pubsub import publications
+from rafterd.pubsub import publications, unheard
 from tests.support.repository import ROOT
 
 FIGURE = re.compile(r"(\d+(?:,\d{3})*)(?: ([KMG])iB)?")
@@ -122,6 +122,7 @@ SOURCE: dict[str, list[float]] = {
     "Messages of other shards": [message_hub.BYTES_MAX],
     "Messages of a gateway": [publications.PENDING_BYTES_MAX],
     "Data that a shard holds": [GUEST_OTHER_BYTES],
+    "Unconfirmed messages": [unheard.KEPT_BYTES_MAX],
     "`PUBSUB`": [rpc.REQUESTS_MAX],
     "Tracked keys per node": [CLIENT.tracked_keys_max],
     "Tracked keys per command": [tracked_keys.READ_KEYS_MAX],

@@ -11,7 +11,7 @@ link and in the receiver's queue.
 | A node is out of reach, or has not yet announced its subscriptions | `Gaps.skip` |
 | A link or a queue is full, or a link breaks under unconfirmed messages | `publications.py` |
 | A subscription was confirmed before a silent shard had heard of it | `OthersInterest.skipped` |
-| A leader is gone, and may not have published the messages of its entries | `unheard.py` |
+| A leader is gone, and no replica has kept its unconfirmed messages | `unheard.py` |
 | A guest has no link to the publisher's shard | `absence.py` |
 | A relay cannot pass a message on to a guest | `relay.py` |
 

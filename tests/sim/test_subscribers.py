@@ -1,16 +1,19 @@
-"""Subscribers hear the messages of scripts and all keyspace events, or lose their connection."""
+"""Subscribers hear the messages of scripts and all keyspace events, even if a leader fails."""
 
 import asyncio
 import contextlib
+import re
 
 import pytest
 
+from rafter_core.features import RESENT_MESSAGES_LEVEL
 from tests.sim.gateways import GATEWAY
 from tests.sim.load import charge_for_scripts, make_long
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import ask, bring_back, let_pass, repeat, scripted, send
-from tests.sim.survivors import strike
+from tests.sim.scripted import ask, bring_back, hold_at, let_pass, repeat, scripted, send
+from tests.sim.survivors import FAULTS, strike
+from tests.support.scale import scaled
 
 SCRIPT = "EVAL redis.call('PUBLISH','news',redis.call('INCR',KEYS[1])) 1 count"
 EVENTS = "CONFIG SET notify-keyspace-events KEA"
@@ -37,6 +40,10 @@ class Subscriber:
     def heard(self):
         return self._received.count(b"message\r\n")
 
+    @property
+    def numbers(self):
+        return [int(each) for each in re.findall(rb"\$\d+\r\n(\d+)\r\n", self._received)]
+
 
 def roles(cluster):
     [(leader, _)] = cluster._leader(1)
@@ -44,8 +51,11 @@ def roles(cluster):
 
 
 @pytest.mark.parametrize("line", SOURCES)
-def test_a_leader_dies_with_an_entry_that_the_next_one_commits(line):
-    with scripted() as cluster:
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_leader_dies_with_an_entry_that_the_next_one_commits(line, is_held, monkeypatch):
+    if is_held:
+        hold_at(monkeypatch, RESENT_MESSAGES_LEVEL - 1)
+    with scripted(settings={"cluster.hold_upgrade": is_held}) as cluster:
         leader, near, far = roles(cluster)
         ask(cluster, near, EVENTS, SOURCES[line])
         hit, kept = Subscriber(cluster, far, line), Subscriber(cluster, far, "PSUBSCRIBE other*")
@@ -57,7 +67,34 @@ def test_a_leader_dies_with_an_entry_that_the_next_one_commits(line):
         assert reply() in (["None"], ["2"])
         let_pass(cluster, 1.5)
         assert ask(cluster, near, "GET count") == ["2"]
-        assert (hit.heard, hit.is_closed, kept.is_closed) == (0, True, False)
+        assert (hit.heard, hit.is_closed, kept.is_closed) == (int(not is_held), is_held, False)
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 12)))
+def test_subscribers_hear_each_message_once_and_in_order_through_leader_failures(seed):
+    with scripted(shards=2, gateways=1, seed=seed) as cluster:
+        ask(cluster, 1, EVENTS)
+        stayers = [Subscriber(cluster, GATEWAY, line) for line in SOURCES]
+        for fault in FAULTS:
+            leader, *others = roles(cluster)
+            first = int(ask(cluster, GATEWAY, "INCRBY count 0")[0]) + 1
+            let_pass(cluster, 0.1)
+            news, events = (
+                [Subscriber(cluster, node, line) for node in others * 2] for line in SOURCES
+            )
+            heard_before = stayers[1].heard
+            load = repeat(cluster, GATEWAY, 0.1, SCRIPT, SCRIPT)
+            let_pass(cluster, cluster.world.draw.uniform(0.02, 0.06))
+            end_fault = strike(cluster.nodes[leader], fault)
+            assert not load()
+            last = int(ask(cluster, GATEWAY, SCRIPT, "GET count")[1])
+            end_fault()
+            let_pass(cluster, 3.0)
+            assert not any(each.is_closed for each in (*stayers, *news, *events)), fault
+            assert stayers[0].numbers == [*range(1, last + 1)], fault
+            assert all(each.numbers == [*range(first, last + 1)] for each in news), fault
+            heard = {stayers[1].heard - heard_before, *(each.heard for each in events)}
+            assert heard == {last + 1 - first}, fault
 
 
 @pytest.mark.parametrize("line", SOURCES)
@@ -130,7 +167,7 @@ def test_subscribers_stay_through_a_handover_during_a_long_write(monkeypatch):
         assert (subscriber.heard, subscriber.is_closed) == (1, False)
 
 
-def test_who_subscribes_during_a_long_write_whose_leader_has_died_is_disconnected(monkeypatch):
+def test_who_subscribes_during_a_long_write_whose_leader_has_died_hears_it(monkeypatch):
     with scripted() as cluster:
         leader, near, far = roles(cluster)
         ask(cluster, near, EVENTS, "ZADD part 1 a")
@@ -140,7 +177,7 @@ def test_who_subscribes_during_a_long_write_whose_leader_has_died_is_disconnecte
         subscriber = Subscriber(cluster, far, "PSUBSCRIBE __keyevent@*")
         let_pass(cluster, 9.0)
         assert ask(cluster, far, "EXISTS all") == ["1"]
-        assert (subscriber.heard, subscriber.is_closed) == (0, True)
+        assert (subscriber.heard, subscriber.is_closed) == (1, False)
 
 
 def test_subscribers_stay_when_a_busy_leader_is_stopped():
@@ -200,3 +237,12 @@ def test_the_replay_of_old_messages_closes_no_subscriber():
         subscriber = Subscriber(cluster, 1, "SUBSCRIBE news")
         let_pass(cluster, 2.0)
         assert not subscriber.is_closed
+
+
+def test_a_restart_does_not_publish_old_messages_to_a_gateway():
+    with scripted(nodes=1, gateways=1) as cluster:
+        ask(cluster, 1, SCRIPT)
+        subscriber = Subscriber(cluster, GATEWAY, "SUBSCRIBE news")
+        strike(cluster.nodes[1], "restart")
+        let_pass(cluster, 4.0)
+        assert not subscriber.heard

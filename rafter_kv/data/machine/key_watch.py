@@ -19,8 +19,6 @@ _COLLECTED_KEYS_MAX: Final = 8192
 
 Publish = Callable[[bytes, bytes], None]
 """Takes a channel and a message."""
-Unheard = Callable[[int, bytes | None], None]
-"""Takes the index of an entry, and the channel of its message, or None for its keyspace events."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -42,14 +40,12 @@ class CacheOwners:
 
 
 class KeyWatch:
-    """Collects the changed keys of each entry. The proposer of an entry publishes its `events`."""
+    """Collects the changed keys of each entry, and has its keyspace `events`."""
 
-    __slots__ = ("_is_on", "_keys", "_log", "_own_keys", "_owners", "_writer", "events", "unheard")
+    __slots__ = ("_is_on", "_keys", "_log", "_own_keys", "_owners", "_writer", "events")
 
     def __init__(self, events: KeyEvents | None, owners: CacheOwners) -> None:
         self.events = events
-        self.unheard: Unheard | None = None
-        """Is told what another replica, the proposer of an entry, has to publish."""
         self._owners = owners
         self._is_on = False
         self._log = ChangeLog()
@@ -65,11 +61,6 @@ class KeyWatch:
             databases.observe(self._log)
         else:
             databases.ignore(self._log)
-
-    def note_unheard(self, databases: Databases, channel: bytes | None) -> None:
-        """Pass a message of the present entry to `unheard`."""
-        if self.unheard is not None:
-            self.unheard(databases.first.entry, channel)
 
     def set_writer(self, databases: Databases, writer: bytes) -> None:
         """Attribute the changes from now on to a client, or with b"" to none."""
@@ -110,10 +101,7 @@ class KeyWatch:
 
 
 class KeyEvents:
-    """Publishes keyspace events. `classes` is `notify-keyspace-events`.
-
-    Only the replica that proposed an entry publishes its events, so each is published at most once.
-    """
+    """Publishes keyspace events. `classes` is `notify-keyspace-events`."""
 
     __slots__ = ("_enabled", "_publish", "_to_events", "_to_keys")
 

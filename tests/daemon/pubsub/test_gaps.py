@@ -184,7 +184,7 @@ def test_nobody_hears_a_later_message_before_the_gap_closes_the_connection(full)
 def test_a_cluster_without_subscribers_exchanges_nothing():
     world = World(NODES)
     world.take_posted()
-    world.shards[1, 0].hub.unheard.add(1, 7, b"news")
+    world.shards[1, 0].hub.unheard.add(1, 7, (CHANNEL, b"news", b"x"), (1, 0, 7, 1))
     world.shared[1].set_route(1, 2, 1)
     publish(world)
     assert not world.take_posted()

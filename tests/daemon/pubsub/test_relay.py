@@ -233,11 +233,11 @@ def test_a_restarted_shard_awaits_the_gateways_that_have_subscribers_for_a_secon
         assert not hub.awaits_guests()
 
 
-def test_the_messages_of_a_dead_leader_disconnect_the_subscribers_of_gateways():
+def test_the_unkept_messages_of_a_dead_leader_disconnect_the_subscribers_of_gateways():
     bench = Bench()
     other = bench.subscribe(B, b"other")
     unheard = bench.world.shards[2, 0].hub.unheard
-    unheard.add(1, 5, b"news")
+    unheard.add(1, 5, (CHANNEL, b"news", b"x"), None)
     unheard.applied_index = lambda _group: 5
     bench.world.shared[2].set_route(1, 2, 2)
     bench.wait(2)
@@ -335,6 +335,8 @@ def test_a_gateway_without_nodes_gives_no_count():
         [Item.RECHECK, 1, [[1]]],
         [Item.ABSENT, 2, 0, 100, [-1]],
         [Item.GUESTS, [b""]],
+        [Item.MESSAGE, 0, 0, b"news", b"", [1, 2, 3]],
+        [Item.PUBLISHED, 1, 5, b""],
     ],
 )
 def test_a_malformed_item_is_refused(item):

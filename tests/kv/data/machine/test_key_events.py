@@ -83,10 +83,9 @@ def test_expired_events_are_emitted_when_keys_are_removed() -> None:
     assert sorted(messages) == [(b"__keyevent@0__:expired", key) for key in (b"a", b"b")]
 
 
-def test_only_the_proposer_of_an_entry_publishes_its_events() -> None:
-    told = Told()
-    assert told.run("SET a 1", is_leader=False) == []
-    assert told.run("SET a 1") == [(b"__keyspace@0__:a", b"set"), (b"__keyevent@0__:set", b"a")]
+def test_a_follower_has_the_same_events_as_the_proposer() -> None:
+    events = [(b"__keyspace@0__:a", b"set"), (b"__keyevent@0__:set", b"a")]
+    assert Told().run("SET a 1", is_leader=False) == Told().run("SET a 1") == events
 
 
 def test_only_enabled_classes_are_published() -> None:
