@@ -19,6 +19,8 @@ FAILURES = 20
 PAIRS = {
     "BullMQ": ("node balanced_bullmq.js add", "node balanced_bullmq.js work"),
     "Pub/Sub": ("node balanced_bullmq.js publish", "node balanced_bullmq.js subscribe"),
+    "Bull": ("node numbered_listeners.js add", "node numbered_listeners.js work"),
+    "Socket.IO": ("node numbered_listeners.js ask", "node numbered_listeners.js answer"),
     "Celery": ("python numbered_jobs.py celery", "celery --quiet --app numbered_jobs worker -c 1"),
     "RQ": ("python numbered_jobs.py rq", "rq worker --quiet --url {url}"),
     "ioredis": ("node numbered_ioredis.js",),
@@ -43,7 +45,7 @@ def test_no_job_fails_repeats_or_vanishes_in_leader_failures_and_a_rolling_resta
         for name, lines in PAIRS.items():
             for side, line in reversed([*enumerate(lines)]):
                 command, *arguments = line.format(url=urls[side]).split()
-                command = node_with("bullmq") if command == "node" else command
+                command = node_with("bull") if command == "node" else command
                 log = tmp_path / f"{name.replace('/', '')} {side}.errors"
                 program = running(log, command, *arguments, url=urls[side], NODE_PATH=str(MODULES))
                 process = stack.enter_context(program)

@@ -16,6 +16,7 @@ pip_install --target "$programs/langgraph" 'langgraph>=1' 'langgraph-checkpoint-
 
 command -v npm > /dev/null || exit 0
 npm_install --prefix "$programs" \
-  bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4
+  bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4 \
+  bull@4 socket.io@4 @socket.io/redis-adapter@8
 # These need an older node-redis.
 npm_install --prefix "$programs/search" @langchain/core@1 @langchain/redis@1 redis@4 redis-om@0.4
