@@ -173,12 +173,14 @@ groups:
           summary: A shard process died
           runbook: docs/guides/monitoring.md#raftershardrestarted
       - alert: RafterSaturated
+        # Each node has the same list of gateways.
         expr: avg_over_time(rafter_shard_saturated[5m]) > 0.5
+          or max without (instance, pod) (avg_over_time(rafter_gateway_saturated[5m])) > 0.5
         for: 3m
         labels:
           severity: warning
         annotations:
-          summary: A shard has more work than it can do
+          summary: A shard or a gateway has more work than it can do
           runbook: docs/guides/monitoring.md#raftersaturated
       - alert: RafterTimeouts
         expr: rate(rafter_timeouts_total[2m]) > 0

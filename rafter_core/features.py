@@ -65,3 +65,4 @@ LOAD_LEVEL: Final = 8  # RAFTER.LOAD and RAFTER.LOADNX
 WHOLE_SCORES_LEVEL: Final = 9  # scripts and ZSCAN get whole scores up to 2**62 as integers
 EARLY_TRIES_LEVEL: Final = 9  # an entry may run the try of a blocked client before its batch
 RESENT_MESSAGES_LEVEL: Final = 9  # messages name their place in the log; PUBLISHED names late nodes
+CLUSTER_CLIENTS_LEVEL: Final = 9  # CLIENT LIST and KILL cover the cluster; gateways report load

@@ -69,7 +69,11 @@ class Counter(engine.Counter):
         "Client connections accepted.", info="Stats.total_connections_received"
     )
     COMMANDS_TOTAL = counter(
-        "Commands received from clients.", info="Stats.total_commands_processed"
+        "Commands received from clients, also by the gateways that report to this node.",
+        info="Stats.total_commands_processed",
+    )
+    GATEWAY_COMMANDS_TOTAL = counter(
+        "The part of rafter_commands_total that gateways have reported.", join=sum
     )
     CLIENT_BYTES_RECEIVED_TOTAL = counter(
         "Bytes received from clients.", "client_received_bytes", info="Stats.total_net_input_bytes"

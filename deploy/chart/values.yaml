@@ -48,8 +48,8 @@ storage:
 #   none: pods have no zone.
 zoneFrom: podLabel
 
-# ClientIP keeps all connections of a client pod at one node, which CLIENT LIST and client IDs
-# need. None spreads them.
+# ClientIP keeps all connections of a client pod at one node, which CLIENT UNBLOCK and
+# TRACKING REDIRECT need. None spreads them.
 sessionAffinity: ClientIP
 
 # required: at most one pod on a machine. preferred: pods may share one, as in a test cluster.

@@ -1,4 +1,4 @@
-"""Answers the queries of gateways, and lists the gateways. Only shard 0 of a node has it.
+"""Answers the queries of gateways, lists them, and counts their load. Only shard 0 has it.
 
 No query can change the members of the cluster, or its users: whoever may create an administrator
 may also change the members.
@@ -25,6 +25,7 @@ from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.front import ClientFront
 from rafterd.serving.status.guest_list import GuestRow, share_guests
+from rafterd.serving.status.guest_load import Load, count_load
 from rafterd.serving.status.node_status import StatusGatherer
 
 GUEST_CHANNELS: Final = (Channel.REQUEST, Channel.WAITING, Channel.MESSAGES, Channel.ADMIN)
@@ -69,6 +70,25 @@ class GuestAnswer(AdminMessage, tag="guest-answer"):
     packed: bytes
 
 
+class GuestState(AdminMessage, tag="guest-state"):
+    """The fields of a gateway's `GuestRow` that change. `StateNoted` answers it."""
+
+    is_for_guests = True
+    clients: Annotated[int, Meta(ge=0, le=1 << 32)]
+    is_saturated: bool
+
+
+class StateNoted(AdminMessage, tag="guest-state-noted"):
+    """Shows that a node can take a `GuestLoad`."""
+
+
+class GuestLoad(AdminMessage, tag="guest-load"):
+    """`packed` is a `Load`, which the node counts as that of its own clients."""
+
+    is_for_guests = True
+    packed: bytes
+
+
 class Greeting(msgspec.Struct, frozen=True):
     """The time that the nodes agree on, and the users and parameters in the files of one."""
 
@@ -100,6 +120,8 @@ class GuestDesk:
             AskInfo: self._on_info,
             AskStatus: lambda guest, _, query: status.request_reply(self._answering(guest, query)),
             Configure: self._on_configure,
+            GuestState: self._on_state,
+            GuestLoad: self._on_load,
         }
 
     def link_changed(self, guest: int) -> None:
@@ -132,6 +154,20 @@ class GuestDesk:
             clock = self._host.clock
             greeting = Greeting(clock.epoch_ms + clock.elapsed_ms(), *self._settings.of_files())
             self._answer(guest, greet.number, greeting)
+
+    def _on_state(self, guest: int, _shard: int, state: GuestState) -> None:
+        if (row := self._rows.get(guest)) is not None:
+            self._rows[guest] = msgspec.structs.replace(
+                row, clients=state.clients, saturated=int(state.is_saturated)
+            )
+            self._is_shared &= self._rows[guest] == row
+            StateNoted().post(self._host.exchanger, guest, 0)
+            self._host.scheduler.schedule()
+
+    def _on_load(self, guest: int, _shard: int, report: GuestLoad) -> None:
+        if (row := self._rows.get(guest)) is not None:
+            load, counters = report.decode(report.packed, Load), self._shared.counter_words(0)
+            count_load(load, row.host, self._front.clients, counters)
 
     def _on_info(self, guest: int, _shard: int, query: AskInfo) -> None:
         sections = self._front.server_info()

@@ -16,6 +16,7 @@ from rafterd.counters import Counter, ShardingCounter
 from rafterd.multiraft.shared import SharedState
 from rafterd.resident_memory import node_resident_bytes
 from rafterd.serving.status.counts import CountReader
+from rafterd.serving.status.guest_list import shared_guests
 from rafterd.supervisor.health import (
     HealthCheck,
     HealthSource,
@@ -91,6 +92,7 @@ class StatusPage:
             "time": now,
             "calls": sum(row[CALLS] for row in commands),
             "microseconds": sum(row[MICROSECONDS] for row in commands),
+            "gateways": [*map(msgspec.structs.asdict, shared_guests(shared))],
             "memory_bytes": node_resident_bytes(shared),
             "repairs": shared.total(Counter.REPAIRS_PENDING),
             "migrations": shared.sharding_words()[ShardingCounter.COMPLETED_TOTAL],

@@ -125,10 +125,18 @@ class NodeCollector(Collector):
         guests = shared_guests(self._shared)
         yield GaugeMetricFamily("rafter_gateways", "Connected gateways.", value=len(guests))
         family = InfoMetricFamily("rafter_gateway", "The addresses and version of each gateway.")
+        clients = GaugeMetricFamily(
+            "rafter_gateway_clients", "Client connections open at a gateway.", labels=["gateway"]
+        )
+        saturated = GaugeMetricFamily(
+            "rafter_gateway_saturated", "rafter_shard_saturated of a gateway.", labels=["gateway"]
+        )
         for each in guests:
             labels = {"host": each.host, "client": each.client, "version": each.version}
             family.add_metric([], {"gateway": str(each.id), **labels})
-        yield family
+            clients.add_metric([str(each.id)], each.clients)
+            saturated.add_metric([str(each.id)], each.saturated)
+        yield from (family, clients, saturated)
 
     def _collect_certificates(self) -> Metric:
         family = GaugeMetricFamily(

@@ -22,13 +22,23 @@ from rafterd.multiraft.leaders.progress_watch import DelayReport
 from rafterd.multiraft.routing.time_exchange import Time
 from rafterd.sentinel.service import PackedReport, PackedView
 from rafterd.serving.backups.part_requests import PartAnswer, PartQuery
+from rafterd.serving.connections.cluster_queries import ClientsAnswer, ClientsQuery
 from rafterd.serving.connections.node_redirects import Invalidate, TargetGone
 from rafterd.serving.connections.node_watch import Monitored
 from rafterd.serving.connections.shard_queries import ShardAnswer, ShardQuery
 from rafterd.serving.connections.stand_ins import StoodIn
 from rafterd.serving.status.node_status import RelayedReport, StatusRequest
 from rafterd.serving.status.status_report import StatusReport
-from rafterd.shard.guest_desk import AskInfo, AskStatus, Configure, Greet, GuestAnswer
+from rafterd.shard.guest_desk import (
+    AskInfo,
+    AskStatus,
+    Configure,
+    Greet,
+    GuestAnswer,
+    GuestLoad,
+    GuestState,
+    StateNoted,
+)
 from rafterd.shard.memory.address_space import SpareSpace
 from rafterd.shard.memory.limit import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
@@ -115,6 +125,14 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
         "95b067756573742d636f6e66696775726573049192a774696d656f7574a1350607",
     ),
     (GuestAnswer(number=5, packed=b"ok"), "93ac67756573742d616e7377657205c4026f6b"),
+    (
+        ClientsQuery(number=1, token=2, kind="list-clients", arguments=[7, []]),
+        "95ac636c69656e74732d61736b730102ac6c6973742d636c69656e7473920790",
+    ),
+    (ClientsAnswer(number=1, answers=[b"id=7"]), "93ac636c69656e74732d736179730191c40469643d37"),
+    (GuestState(clients=3, is_saturated=True), "93ab67756573742d737461746503c3"),
+    (StateNoted(), "91b167756573742d73746174652d6e6f746564"),
+    (GuestLoad(packed=b"load"), "92aa67756573742d6c6f6164c4046c6f6164"),
 ]
 """Each message, and its bytes from before it was a struct. Add samples, but never change one."""
 ITEMS = [unpack(bytes.fromhex(packed)) for _, packed in SAMPLES]
@@ -197,7 +215,8 @@ def test_a_shard_handles_every_kind_and_survives_malformed_ones(tmp_path: Path) 
     async def main() -> None:
         async with RunningServices(make_config(tmp_path, nodes=2)) as running:
             table = running.services.host.admin
-            assert {*table._entries} == {item[0] for item in ITEMS} - {"catalog", "guest-answer"}
+            others = {"catalog", "guest-answer", "guest-state-noted"}
+            assert {*table._entries} == {item[0] for item in ITEMS} - others
             for item in ITEMS:
                 for at in range(1, len(item)):
                     changed = [[*item[:at], value, *item[at + 1 :]] for value in wrong]

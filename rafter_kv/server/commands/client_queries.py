@@ -8,8 +8,10 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_kv.data.commands.arguments import parse_integer
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server.commands.client_line import client_line
+from rafter_kv.server.front_end.client_hosts import is_own_host
 from rafter_kv.server.front_end.monitoring.command_watch import Later
 from rafter_kv.server.front_end.monitoring.wait_survey import WaitSurvey
 from rafter_kv.server.front_end.wait_reasons import LABELS
@@ -81,6 +83,29 @@ def limited_to(query: list[Any], ids: list[int]) -> list[Any]:
     if query[0] not in FILTERED_QUERIES:
         return query
     return [*query[:-1], [(b"ID", b" ".join([b"%d" % each for each in ids])), *query[-1]]]
+
+
+def only_client(query: list[Any]) -> int:
+    """Return the ID of the only client that a query can concern, or 0."""
+    filters = query[-1] if query[0] in FILTERED_QUERIES else []
+    ids = [parse_integer(value) or 0 for option, value in filters if option == b"ID"]
+    return ids[0] if ids else 0
+
+
+def names_own_host(query: list[Any]) -> bool:
+    """Return whether a query has an address that means other clients on other machines."""
+    filters = query[-1] if query[0] in FILTERED_QUERIES else []
+    hosts = [value.rpartition(b":")[0] for option, value in filters if option.endswith(b"ADDR")]
+    return any(is_own_host(host[:64].decode(errors="replace")) for host in hosts)
+
+
+def are_valid_filters(filters: list[Any]) -> bool:
+    """Return whether filters from another process can be applied."""
+    return not any(
+        (option == b"TYPE" and value.lower() not in CLIENT_TYPES)
+        or (option == b"MAXAGE" and parse_integer(value) is None)
+        for option, value in filters
+    )
 
 
 def _choose(front_end: FrontEnd, filters: list[Any]) -> list[ClientConnection]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.slices import Incremental
 from rafter_kv.costs import CHANGE_COST, pages_of
@@ -40,7 +40,7 @@ from rafter_kv.server.commands.replication import refuse_timeout
 from rafter_kv.server.front_end.acl.user import DEFAULT_USER, EVERYTHING
 from rafter_kv.server.front_end.front_end import ALL_COMMANDS
 from rafter_kv.server.front_end.in_flight.reply_slot import SilentSlot
-from rafter_kv.server.front_end.monitoring.command_watch import PAUSE, UNPAUSE
+from rafter_kv.server.front_end.monitoring.command_watch import PAUSE, SILENT, UNPAUSE
 from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -269,7 +269,8 @@ def _client_info(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(client_line(connection, monotonic(), b"client|info"))
 
 
-@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES)
+@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES,
+       differs="Covers [the cluster](redis-differences.md#client-list-and-kill).")  # fmt: skip
 @incremental
 def _client_list(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     filters = []
@@ -289,20 +290,39 @@ def _client_list(connection: ClientConnection, command: list[bytes]) -> Incremen
         else:
             return SYNTAX_ERROR
     query = [LIST_CLIENTS, connection.client_id, filters]
-    return ask_shards(connection, query, lambda answers: Verbatim(b"".join(answers)))
+    return ask_shards(connection, query, _join_lines)
+
+
+def _join_lines(answers: list[Any]) -> Result:
+    """Leave out silent nodes and gateways: they serve no client, and the rest is needed then."""
+    answers = [each for each in answers if each != SILENT]
+    return _first_error(answers) or Verbatim(b"".join(answers))
+
+
+def _join_closed(answers: list[Any]) -> Result:
+    return _first_error(answers) or sum(answers)
+
+
+def _join_one_closed(answers: list[Any]) -> Result:
+    if any(each for each in answers if type(each) is int):
+        return OK
+    return _first_error(answers) or "-ERR No such client"
+
+
+def _first_error(answers: list[Any]) -> str | None:
+    return next((each for each in answers if type(each) is str), None)
 
 
 @local(b"CLIENT|KILL", -3, ADMIN, "2.4.0", "Closes connections.",
        "O(N) where N is the number of client connections.",
-       differs="Commands that were already received are still answered.")  # fmt: skip
+       differs="Covers [the cluster](redis-differences.md#client-list-and-kill). "
+               "Commands that were already received are still answered.")  # fmt: skip
 @incremental
 def _client_kill(connection: ClientConnection, command: list[bytes]) -> Incremental[Result]:
     """CLIENT KILL address, or CLIENT KILL with filters, all of which must fit."""
     if len(command) == 3:
         query = [KILL_CLIENTS, connection.client_id, False, [(b"ADDR", command[2])]]
-        return ask_shards(
-            connection, query, lambda closed: OK if any(closed) else "-ERR No such client"
-        )
+        return ask_shards(connection, query, _join_one_closed)
     if len(command) % 2:
         return SYNTAX_ERROR
     wanted: dict[bytes, dict[bytes, None]] = {}
@@ -324,7 +344,8 @@ def _client_kill(connection: ClientConnection, command: list[bytes]) -> Incremen
         elif len(values) < 2:  # no client fits two values
             values[value.lower() if option == b"TYPE" else value] = None
     filters = [(option, value) for option, values in wanted.items() for value in values]
-    return ask_shards(connection, [KILL_CLIENTS, connection.client_id, skips_own, filters], sum)
+    query = [KILL_CLIENTS, connection.client_id, skips_own, filters]
+    return ask_shards(connection, query, _join_closed)
 
 
 def _refuse_filter(connection: ClientConnection, option: bytes, value: bytes) -> str | None:

@@ -29,8 +29,8 @@ local: Final = server_commands(group="server")
 
 @local(b"SLOWLOG|GET", -2, _FLAGS, "2.2.12", "Returns the slow log's entries.",
        "O(N) where N is the number of entries returned", tips=(*EVERY_NODE, *VARIES),
-       differs="Covers the clients of one node, wherever their commands ran: see "
-               "[monitoring](monitoring.md#slow-commands).")  # fmt: skip
+       differs="Covers the clients of one node and its gateways, wherever their commands ran: "
+               "see [monitoring](monitoring.md#slow-commands).")  # fmt: skip
 def _get(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 3:
         return unfit_subcommand("SLOWLOG", command[1])

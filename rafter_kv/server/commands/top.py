@@ -1,4 +1,4 @@
-"""RAFTER.TOP: what the clients of a node keep the cluster busy with."""
+"""RAFTER.TOP: what the clients of a node and its gateways keep the cluster busy with."""
 
 from __future__ import annotations
 
@@ -11,7 +11,12 @@ from rafter_kv.data.machine.stopwatch import TICKS_PER_MICROSECOND
 from rafter_kv.server.commands.local_command import NO_SCRIPT, REGISTRY, server_commands
 from rafter_kv.server.commands.long_handlers import ask_shards
 from rafter_kv.server.commands.permissions import why_forbidden
-from rafter_kv.server.front_end.monitoring.command_watch import PROFILE, SPANNING_KEYS
+from rafter_kv.server.front_end.monitoring.command_watch import (
+    PROFILE,
+    SILENT,
+    SPANNING_KEYS,
+    TOO_MANY,
+)
 from rafter_kv.server.front_end.monitoring.load_profile import FIELDS, VIEWERS_MAX, Ranking
 
 if TYPE_CHECKING:
@@ -54,10 +59,14 @@ def _all_keys(answers: list[Any]) -> Result:
 def _join(is_admin: bool, answers: list[Any]) -> Result:
     if None in answers:
         return f"-ERR {VIEWERS_MAX} other clients are running RAFTER.TOP on this node; retry later"
-    reports = [dict(each) for each in answers if each]
+    if TOO_MANY in answers:
+        return TOO_MANY
+    reports = [dict(each) for each in answers if type(each) is list and each]
+    ages = [each[b"milliseconds"] for each in reports if b"milliseconds" in each]  # of the shards
     reply: dict[Result, Result] = {
-        b"shards": len(reports),
-        b"milliseconds": max([each[b"milliseconds"] for each in reports], default=0),
+        b"shards": len(ages),
+        b"gateways_missing": answers.count(SILENT),
+        b"milliseconds": max(ages, default=0),
         b"calls": sum(each[b"calls"] for each in reports),
         b"usec": sum(each[b"ticks"] for each in reports) // TICKS_PER_MICROSECOND,
     }

@@ -253,6 +253,9 @@ def _saturation(status: ClusterStatus) -> Iterator[str]:
         )
         queue = f", and commands queue {max(delays):,} ms for a leader" if any(delays) else ""
         yield f"shard {listed(shards)} of node {node} is saturated: {max(percents)}% busy{queue}"
+    gateways = records_of(status.others.get("gateways", []))
+    if ids := [number_of(row.get("id")) for row in gateways if row.get("saturated")]:
+        yield f"gateway {listed(ids)} is saturated, or its commands queue for a leader"
 
 
 def _spanning(status: ClusterStatus) -> Iterator[str]:

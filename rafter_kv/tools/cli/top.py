@@ -70,8 +70,8 @@ def top(
 ) -> None:
     """Show the busiest commands, scripts, keys and clients.
 
-    All nodes take samples while this runs. Keys and clients need the permission for SLOWLOG GET.
-    With `-o json`, each report is one line.
+    All nodes and gateways take samples while this runs. Keys and clients need the permission for
+    SLOWLOG GET. With `-o json`, each report is one line.
     """
     # Imported here: it is slow.
     from concurrent.futures import ThreadPoolExecutor
@@ -99,8 +99,10 @@ def top(
 
 
 def _shards_by_endpoint(client: Client) -> dict[Endpoint, int]:
-    rows = [row for row in fetch_status(client).nodes if row.get("client")]
-    if len(rows) == 1 and client.endpoint is not None:
+    status = fetch_status(client)
+    rows = [row for row in status.nodes if row.get("client")]
+    # With gateways, the endpoint may be one of them.
+    if len(rows) == 1 and client.endpoint is not None and not status.others.get("gateways"):
         return {client.endpoint: number_of(rows[0].get("shards"))}
     return {_endpoint_of(row): number_of(row.get("shards")) for row in rows}
 
@@ -163,6 +165,9 @@ def _report(
         replies.append(answer)
         if (shards := number_of(answer.get("shards"))) < node.shards:
             reason = f"only {shards} of {node.shards} shards have samples"
+            missing.append({"endpoint": str(node.endpoint), "reason": reason})
+        if gateways := number_of(answer.get("gateways_missing", 0)):
+            reason = f"{gateways} of its gateways have sent no samples"
             missing.append({"endpoint": str(node.endpoint), "reason": reason})
     report: dict[str, Any] = {**_rates([(each, each) for each in replies]), "missing": missing}
     for name, fields in _LABELS.items():

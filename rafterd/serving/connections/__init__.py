@@ -6,4 +6,5 @@ memory (`client_budget.py`). It passes them to another shard if that has spare C
 
 Commands such as CLIENT LIST, MONITOR and ACL concern the whole node. The `node_*.py` modules hold
 that state, and reach the other shards through `shard_queries.py` and `client_search.py`.
+`cluster_queries.py` extends some of them to other nodes and to gateways.
 """

@@ -7,6 +7,11 @@ _IDS_PER_NODE: Final = 1 << 37
 """The 16 bits above these hold the node's ID."""
 
 
+def node_of(client_id: int) -> int:
+    """Return the node or gateway that assigns an ID."""
+    return client_id // _IDS_PER_NODE
+
+
 class ClientIds:
     """The IDs of one shard. Each node has a range, in which those of its shards interleave."""
 

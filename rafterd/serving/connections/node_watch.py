@@ -13,11 +13,17 @@ from rafter_kv.server.commands.client_queries import FILTERED_QUERIES
 from rafter_kv.server.front_end.caching.redirect import Redirect
 from rafter_kv.server.front_end.front_end import ClientRegistry
 from rafter_kv.server.front_end.in_flight.reply_slot import PENDING, ReplySlot
-from rafter_kv.server.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
+from rafter_kv.server.front_end.monitoring.command_watch import (
+    TOO_MANY,
+    CommandWatch,
+    Join,
+    WatchSettings,
+)
 from rafterd.counters import Counter
 from rafterd.multiraft.admin import AdminMessage, Handlers
 from rafterd.multiraft.shared import SharedState
 from rafterd.serving.connections.client_search import ARRIVED, PRESENT, ClientSearch
+from rafterd.serving.connections.cluster_queries import ClusterQueries
 from rafterd.serving.connections.node_redirects import PIN, NodeRedirects
 from rafterd.serving.connections.shard_queries import ShardLinks, ShardQueries
 
@@ -25,7 +31,6 @@ MONITOR_BYTES_MAX = 4 << 20
 """The unsent bytes to another shard above which lines for its monitors are dropped."""
 
 _LOOK = "look"
-_TOO_MANY = "-BUSY Too many administrative requests in flight; retry later"
 
 
 class Monitored(AdminMessage, tag="monitored"):
@@ -63,6 +68,7 @@ class NodeWatch(CommandWatch):
         self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
         self.search = ClientSearch(shard, self._queries, self.answer)
         self._redirects = NodeRedirects(shard, clients, self.search, self._post, call_later)
+        self.cluster: ClusterQueries | None = None
         self.handlers: Handlers = {
             Monitored: lambda _node, _shard, message: CommandWatch.show(self, message.lines),
             **self._queries.handlers,
@@ -86,15 +92,21 @@ class NodeWatch(CommandWatch):
         return self.ask([_LOOK], lambda _answers: OK, slot, position)
 
     def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
-        if self._shared.shards == 1:
-            return self.ask_own(query, join, slot, position)
-
         def finish(answers: list[Any]) -> None:
             deliver((slot,), (position,), (join(answers),))
             self._schedule()
 
-        queries = self.search if query[0] in FILTERED_QUERIES else self._queries
-        return PENDING if queries.ask(query, finish) else _TOO_MANY
+        if self.cluster is not None and self.cluster.covers(query):
+            self.cluster.ask(query, finish)
+            return PENDING
+        if self._shared.shards == 1:
+            return self.ask_own(query, join, slot, position)
+        return PENDING if self.ask_shards(query, finish) else TOO_MANY
+
+    def ask_shards(self, query: list[Any], finish: Callable[[list[Any]], None]) -> bool:
+        """Call `finish` with the answers of the node's shards; False if too many queries wait."""
+        may_move = query[0] in FILTERED_QUERIES and self._shared.shards > 1
+        return (self.search if may_move else self._queries).ask(query, finish)
 
     def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
         if query[0] == _LOOK:

@@ -137,7 +137,8 @@ class ClientCounts(CountReader):
         statistics = clients.statistics
         counters[Counter.CLIENTS] = len(clients.connections)
         counters[Counter.CONNECTIONS_TOTAL] = clients.connections_total
-        counters[Counter.COMMANDS_TOTAL] = clients.commands_total
+        of_gateways = counters[Counter.GATEWAY_COMMANDS_TOTAL]
+        counters[Counter.COMMANDS_TOTAL] = clients.commands_total + of_gateways
         counters[Counter.REJECTED_TOTAL] = clients.rejected_total
         counters[Counter.PROTOCOL_ERRORS_TOTAL] = clients.protocol_errors_total
         counters[Counter.SEARCHES_LOCKED_TOTAL] = clients.searches_locked_total

@@ -14,6 +14,8 @@ class GuestRow(msgspec.Struct, frozen=True):
     version: str
     feature_level: int
     certificate_expiry: int = 0
+    clients: int = 0
+    saturated: int = 0
 
 
 def share_guests(shared: SharedState, rows: list[GuestRow]) -> None:

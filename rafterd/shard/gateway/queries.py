@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from rafter_kv.results import Result
 from rafter_kv.server.front_end.acl.cluster_settings import Finish
+from rafter_kv.server.front_end.monitoring.command_watch import TOO_MANY
 from rafter_transport.payload import PayloadError
 from rafterd import __version__
 from rafterd.multiraft.admin import Handlers
@@ -23,7 +24,6 @@ INFO_SECONDS: Final = 0.1
 """So long the fields of a node are current. Its counters are as old."""
 INFO_WAIT_SECONDS: Final = 1.0
 _ANY_NODE: Final = "any"
-_TOO_MANY: Final = "-BUSY Too many administrative requests in flight; retry later"
 _NO_ANSWER: Final = "-TIMEOUT No node has answered in time: the outcome is unknown"
 
 
@@ -128,7 +128,7 @@ class NodeQueries:
             finish(reply)
 
         if self._requests.is_full:
-            self._loop.call_soon(finish, _TOO_MANY)
+            self._loop.call_soon(finish, TOO_MANY)
         else:
             patience_seconds = self._timeout_seconds / 3 if is_write else PATIENCE_SECONDS
             self._ask(make_query, answered, self._timeout_seconds, patience_seconds)

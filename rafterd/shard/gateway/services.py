@@ -32,6 +32,7 @@ from rafterd.shard.client_services import REAL_ENVIRONMENT, ClientServices
 from rafterd.shard.draining import ClientDrain
 from rafterd.shard.gateway.host import GatewayHost
 from rafterd.shard.gateway.queries import NodeQueries
+from rafterd.shard.gateway.reports import LoadReports
 from rafterd.shard.gateway.settings import GatewaySettings
 from rafterd.shard.guest_desk import AskStatus, Greet
 from rafterd.shard.guest_login import gateway_user, make_login
@@ -91,6 +92,8 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._login = own_login(config, os.environ)
         host.registry.make_login = lambda asked: make_login(front.clients.users, self._login, asked)
         host.admin.add(self._leaders.handlers, self._queries.handlers, self._settings.handlers)
+        self._reports = LoadReports(host, front, self._counters)
+        host.admin.add(self._reports.handlers, front.cluster.handlers)
 
     def _make_sentinel(self) -> SentinelPort:
         """Name this gateway as the master, for good."""
@@ -156,6 +159,9 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._messages.link_changed(node, shard, is_up)
         if shard == 0:
             self._queries.link_changed(node, is_up)
+            self._reports.link_changed(node, is_up)
+        if not is_up:
+            self.front.cluster.link_lost(node, shard)
 
     def tick(self) -> None:
         """Advance the retries of the router by one tick."""
@@ -163,6 +169,7 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._leaders.tick()
         self.host.tick()
         self._messages.tick()
+        self._reports.tick()
         if self._refusals != (refusals := self.exchanger.counters.handshakes_refused_total):
             self._refusals = refusals
             self._look_at_refusals()
@@ -212,6 +219,7 @@ class GatewayServices(ClientServices[GatewayHost]):
         """Publish the state of links, and do the regular work. Called once a second."""
         publish_peers(self._shared, 0, self.exchanger)
         self._queries.housekeep()
+        self._reports.housekeep()
         self._messages.housekeep()
         self.host.housekeep()
 

@@ -109,7 +109,7 @@ def test_a_write_runs_when_its_own_pipeline_has_ended_the_pause(node):
         assert client.reply() == client.reply() == b"+OK\r\n"
 
 
-def test_the_id_of_a_client_at_another_node_names_nobody(three_nodes):
+def test_a_client_at_another_node_can_be_closed_but_not_unblocked(three_nodes):
     with ExitStack() as stack:
         clients = [stack.enter_context(RawClient(node.client_port)) for node in three_nodes]
         worker, *others = clients
@@ -117,10 +117,11 @@ def test_the_id_of_a_client_at_another_node_names_nobody(three_nodes):
         assert len(set(ids)) == 3
         worker.send(b"BLPOP never-filled 0\r\n")
         for other in others:
-            assert other.command(b"CLIENT", b"KILL", b"ID", ids[0], b"SKIPME", b"no") == b":0\r\n"
             assert other.command(b"CLIENT", b"UNBLOCK", ids[0]) == b":0\r\n"
             reply = other.command(b"CLIENT", b"TRACKING", b"ON", b"REDIRECT", ids[0])
             assert b"does not exist" in reply
         neighbor = stack.enter_context(RawClient(three_nodes[1].client_port))
         wait_for(lambda: neighbor.command(b"CLIENT", b"UNBLOCK", ids[0]) == b":1\r\n")
         assert worker.reply() == b"*-1\r\n"
+        assert others[0].command(b"CLIENT", b"KILL", b"ID", ids[0]) == b":1\r\n"
+        assert worker.rest() == b""

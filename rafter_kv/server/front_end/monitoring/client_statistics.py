@@ -151,6 +151,17 @@ class ClientStatistics:
             self.errors["BUSY"] = self.errors.get("BUSY", 0) + count
             self.refusals[WaitReason.OVERLOAD] = self.refusals.get(WaitReason.OVERLOAD, 0) + count
 
+    def add_row(self, command: bytes, row: list[int]) -> None:
+        """Add what another process has counted, in the layout of `CommandCount.row`."""
+        count = self._of(command)
+        count.calls += row[CALLS]
+        count.microseconds += row[MICROSECONDS]
+        count.rejected += row[REJECTED]
+        count.failed += row[FAILED]
+        count.ticks += row[EXECUTION_TICKS]
+        for bucket in range(BUCKETS):
+            count.times[bucket] += row[BUCKETS_AT + bucket]
+
     def _add(self, command: bytes, calls: i64, microseconds: i64, bucket: i64, ticks: i64) -> None:
         count = self._last
         if command is not self._last_command:

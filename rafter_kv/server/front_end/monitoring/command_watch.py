@@ -31,6 +31,10 @@ Join: TypeAlias = "Callable[[list[Any]], Result]"
 ALWAYS: Final = -1
 """Fewer microseconds than any command takes. The threshold of the statistics during MONITOR."""
 
+TOO_MANY: Final = "-BUSY Too many administrative requests in flight; retry later"
+SILENT: Final = "-TIMEOUT A node or gateway has not answered in time: the outcome is unknown"
+"""Such errors stand among the answers for the parts of the cluster that are missing."""
+
 # Queries about the watch of each shard of a node.
 SLOW_COMMANDS: Final = "slow-commands"
 """count: its newest entries of the slow log, as lists"""

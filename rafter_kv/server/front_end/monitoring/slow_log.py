@@ -56,6 +56,11 @@ class SlowLog:
         fields = number, now, microseconds, shortened(arguments), address, name
         self._entries.append(new_tuple(SlowCommand, fields))
 
+    def adopt(self, fields: list[object]) -> None:
+        """Add an entry of another log. `fields` are those after its number."""
+        self._entries.append(new_tuple(SlowCommand, (self._next, *fields)))
+        self._next += self._step
+
     def last(self, count: int) -> list[SlowCommand]:
         """Return the last entries, the newest first; all for a count of -1."""
         entries = [*reversed(self._entries)]
