@@ -45,8 +45,11 @@ class Raft:
         "election_elapsed",
         "election_timeout",
         "generator",
+        "has_leader_ended",
         "heartbeat_elapsed",
         "idle_ticks",
+        "ignored_pre_vote",
+        "ignored_tick",
         "is_quiesced",
         "is_successor",
         "leader",
@@ -110,6 +113,12 @@ class Raft:
         self.idle_ticks = 0
         self.is_quiesced = False
         self.is_successor = False
+        # Whether the driver has reported the leader's end, and this node has not reacted to a
+        # pre-vote since.
+        self.has_leader_ended = False
+        # The last request for a pre-vote that was ignored for the leader's sake, and its arrival.
+        self.ignored_pre_vote: Message | None = None
+        self.ignored_tick = 0
         # Before this tick the node votes for nobody: the leader may hold a lease that relies on it.
         self.no_vote_until_tick = no_vote_ticks_after_start(config, hard_state)
         self.transferee = NO_NODE
@@ -239,6 +248,7 @@ class Raft:
             self.vote = NO_NODE
         timeout = self.config.election_timeout_ticks
         self.leader = NO_NODE
+        self.has_leader_ended = False
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.idle_ticks = 0

@@ -41,6 +41,7 @@ from rafter_core.roles import LEADER
 
 _FROM_LEADER: Final = frozenset((APPEND, HEARTBEAT, SNAPSHOT, QUIESCE))
 _FORWARDED: Final = TERMLESS_KINDS | {TRANSFER_LEADER}
+_TURN_TICKS: Final = 2
 
 
 def tick(raft: Raft) -> None:
@@ -59,6 +60,25 @@ def tick(raft: Raft) -> None:
             count_idle_tick(raft)
     elif raft.election_elapsed >= raft.election_timeout and raft.is_promotable():
         raft.election_elapsed = 0
+        start_election(raft)
+
+
+def leader_has_ended(raft: Raft, turn: int) -> None:
+    """As a follower whose leader's process has ended: vote for others, and campaign in this turn.
+
+    Turn 0 campaigns now, and again with the next tick. Later turns are for when that node is down
+    too, or cannot win. A node that noticed the end sooner may have asked for a pre-vote already,
+    and gets its answer now. To Raft all this is an early timeout and a delayed message.
+    """
+    raft.trace_event("leader_ended", f"node {raft.leader}")
+    raft.leader = NO_NODE
+    raft.has_leader_ended = True
+    wait_ticks = 1 + _TURN_TICKS * turn
+    raft.election_elapsed = max(raft.election_elapsed, raft.election_timeout - wait_ticks)
+    request, raft.ignored_pre_vote = raft.ignored_pre_vote, None
+    if request is not None and raft.ticks <= raft.ignored_tick + _TURN_TICKS:
+        step(raft, request)
+    if not turn and raft.has_leader_ended:
         start_election(raft)
 
 
@@ -125,6 +145,8 @@ def _admit(raft: Raft, message: Message) -> bool:
     is_request = kind is VOTE or kind is PRE_VOTE
     if is_request and message.context != CAMPAIGN_TRANSFER and raft.guards_leader():
         raft.trace_event("vote_ignored", f"{kind.name} of {message.sender}: leader is alive")
+        if kind is PRE_VOTE:
+            raft.ignored_pre_vote, raft.ignored_tick = message, raft.ticks
         return False
     if kind is PRE_VOTE or (kind is PRE_VOTE_RESPONSE and not message.reject):
         # A pre-vote is about a future term. No node enters that term because of it.

@@ -57,6 +57,7 @@ class Faults(NamedTuple):
     few_entries: float = 0.0
     forget: float = 0.0
     campaign: float = 0.0
+    end: float = 0.0  # a report of the leader's end, which is mostly wrong
     write: float = 0.5  # the load; no trouble in itself
 
 
@@ -233,6 +234,8 @@ def inject(cluster: Cluster) -> None:
             node.compact()
         if draw.random() < faults.unreachable:
             node.raw.report_unreachable(draw.choice(list(cluster.nodes)))
+        if faults.end and draw.random() < faults.end:
+            node.raw.report_end(node.raw.leader, draw.randrange(3))
         if not cluster.options.has_leases:
             # Both break the promise that leases rest on.
             if draw.random() < faults.forget:

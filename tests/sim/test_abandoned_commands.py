@@ -118,6 +118,7 @@ def test_a_dropped_transaction_leaves_no_lock_whichever_group_decides(group):
         with failover(cluster, group=group) as node:
             leaving = Application(cluster, "leaving", TIMEOUT_SECONDS, node)
             leaving.send(multi(push(FAR), push(NEAR)))
+            let_pass(cluster, OUTAGE_SECONDS)  # until the other group's leader misses its quorum
         leaving.finish()
         assert ask(cluster, node, "RPUSH a job", "RPUSH b job") == ["1", "1"]
 

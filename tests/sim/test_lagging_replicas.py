@@ -100,10 +100,10 @@ def test_a_leader_whose_replica_moves_waits_only_so_long(cluster: Cluster) -> No
 
 
 def test_a_replica_that_is_elected_while_it_lags_passes_the_group_on(cluster: Cluster) -> None:
-    fall_behind(cluster, 1)
+    fall_behind(cluster, 3)  # it has the first turn after a crash
     [(_, term)] = cluster._leader(1)
-    on(cluster, PREFERRED, lambda own: own.engine.for_each(lambda r: r.node.transfer_leadership(1)))
+    on(cluster, PREFERRED, lambda own: own.engine.for_each(lambda r: r.node.transfer_leadership(3)))
     let_pass(cluster, 0.1)
     kill(cluster, cluster.nodes[PREFERRED])
-    assert ask(cluster, 3, "SET key other") == ["OK"]
-    assert cluster._leader(1) == [(3, term + 2)]
+    assert ask(cluster, 1, "SET key other") == ["OK"]
+    assert cluster._leader(1) == [(1, term + 2)]

@@ -50,12 +50,12 @@ class NodeConfig:
     `listen` is the listen address, if that is not the address in `peers`. An address beyond
     loopback needs `tls`, or `insecure=True`, which says that the network is trusted.
 
-    Nodes detect a failed leader after 12 to 24 `tick_seconds`. A group takes a snapshot and
-    compacts its log after `snapshot_after_bytes` of commands. Pending commands use at most
-    `pending_bytes`; further calls wait for space. All groups together keep about `cache_bytes` of
-    recent log entries in memory, and idle ones none. Their log grows by preallocated files of
-    `segment_bytes`. Deleted data leaves the log and the snapshots within `purge_seconds`, unless
-    that is 0.
+    Nodes replace a crashed leader at once, and a silent one after 12 to 24 `tick_seconds`.
+    A group takes a snapshot and compacts its log after `snapshot_after_bytes` of commands.
+    Pending commands use at most `pending_bytes`; further calls wait for space. All groups together
+    keep about `cache_bytes` of recent log entries in memory, and idle ones none. Their log grows by
+    preallocated files of `segment_bytes`. Deleted data leaves the log and the snapshots within
+    `purge_seconds`, unless that is 0.
 
     `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
     with a `digest` method are compared every `check_seconds`, or never if that is 0.

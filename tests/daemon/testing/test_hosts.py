@@ -64,6 +64,32 @@ def test_a_crashed_program_resumes(bench: Bench) -> None:
     assert bench.story == ["node 1 leads", "node 1 leads"]
 
 
+def test_a_library_group_replaces_a_crashed_leader_within_a_tick() -> None:
+    world = World(3)
+    findings: list[object] = []
+    network, ledger = Network(world, (1e-4, 1e-3)), Ledger(findings.append, findings.append)
+    story: list[str] = []
+
+    async def idle(_host: Host, _group: Group) -> None:
+        await asyncio.sleep(SECONDS)
+
+    hosts = [Host(world, network, ledger, n, 3, Store, idle, story.append) for n in (1, 2, 3)]
+    with determined_by(world):
+        for host in hosts:
+            host.start()
+        world.run_until(SECONDS)
+        [leader] = [host for host in hosts if story[-1] == f"{host.name} leads"]
+        story.clear()
+        leader.kill()
+        world.run_until(world.now + leader.config.tick_seconds)
+        assert [line.endswith(" leads") for line in story] == [True]
+        for host in hosts:
+            host.kill()
+            host.close_machines()
+    world.raise_violation()
+    assert not findings
+
+
 def test_a_host_without_power_starts_nothing_and_has_what_was_synced(bench: Bench) -> None:
     bench.host.lose_power()
     bench.host.start()
