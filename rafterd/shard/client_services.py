@@ -24,6 +24,7 @@ from rafterd.serving.administration import Administration
 from rafterd.serving.front import ClientFront
 from rafterd.serving.listeners import ClientListeners
 from rafterd.shard.draining import ClientDrain
+from rafterd.shard.leader_alerts import LeaderAlerts
 from rafterd.shard.script_log import log_script
 
 Host = TypeVar("Host", bound=KvRouting)
@@ -70,6 +71,13 @@ class ClientServices(ABC, Generic[Host]):
 
     def _make_leader_exchange(self) -> LeaderExchange:
         return LeaderExchange(self._shared, self.exchanger, self.host.scheduler.schedule)
+
+    def _make_leader_alerts(self, exchange: LeaderExchange | None) -> LeaderAlerts:
+        node, own = self._config.node.id, self._boot.shard
+        sisters = [(node, shard) for shard in range(self._shared.shards) if shard != own]
+        alerts = LeaderAlerts(self.host, exchange, sisters, self._loop.call_soon)
+        self.host.admin.add(alerts.handlers)
+        return alerts
 
     def _make_messages(self) -> MessageExchange:
         messages = MessageExchange(

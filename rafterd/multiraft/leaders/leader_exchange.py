@@ -32,6 +32,8 @@ class LeaderExchange:
 
     def __init__(self, shared: SharedState, links: PeerLinks, schedule: Callable[[], None]) -> None:
         self._shared = shared
+        self.on_leader: Callable[[], None] = lambda: None
+        """Called when another node has reported a new leader, which is in the shared memory."""
         self._routes = shared.of_groups(GroupCounter.ROUTE)
         self._news = GroupNews(
             Leaders,
@@ -86,7 +88,10 @@ class LeaderExchange:
 
     def _publish(self, group: int, reports: dict[int, tuple[int, int]]) -> None:
         term, leader = max(reports.values(), default=(0, 0))
+        is_new = leader and (leader, term) != self._shared.heard_route(group)
         self._shared.set_heard_route(group, leader, term)
+        if is_new:
+            self.on_leader()
 
     def _known_groups(self) -> list[int]:
         """Return the groups for which a replica on this node knows a leader or a term."""

@@ -72,6 +72,7 @@ class GatewayServices(ClientServices[GatewayHost]):
         self._reader = MessageReader()
         self._map = MapDistribution(config.node.id, 0, self.exchanger, host.scheduler.schedule)
         self._leaders = self._make_leader_exchange()
+        self._make_leader_alerts(self._leaders)
         self._queries = NodeQueries(host, loop, environment, config.client.request_timeout_seconds)
         self._messages = self._make_messages()
         self.front = front = self._make_front(
