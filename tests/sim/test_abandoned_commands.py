@@ -1,7 +1,6 @@
 """Clients that give up during a failover: they send again, so their first attempts must not run."""
 
 import asyncio
-import contextlib
 
 import pytest
 
@@ -9,20 +8,12 @@ from rafter_core.slices import WAITING
 from rafter_kv.server.dispatch import splitter
 from rafter_kv.server.dispatch.splitter import splitting
 from rafter_kv.version import CLIENT_NAME
-from tests.nemesis.clients import Connection
 from tests.sim.load import GAVE_UP, Application
-from tests.sim.plans import CLIENT_PORT
+from tests.sim.outages import FAR, NEAR, OUTAGE_SECONDS, failover, leader_of, lengths, push, talk_to
 from tests.sim.scripted import ask, let_pass, scripted
 
 TIMEOUT_SECONDS = 0.4
-OUTAGE_SECONDS = 1.2
 PUSH_TO_ALL = b"for _, key in ipairs(KEYS) do redis.call('RPUSH', key, 'job') end return 1"
-FAR, NEAR = b"b", b"a"
-"""Of two groups, FAR is in the first, which loses its leader."""
-
-
-def push(key, job=b"job"):
-    return (b"RPUSH", key, job)
 
 
 def multi(*commands):
@@ -31,48 +22,6 @@ def multi(*commands):
 
 def script(*keys):
     return (b"EVAL", PUSH_TO_ALL, b"%d" % len(keys), *keys)
-
-
-def leader_of(cluster, group):
-    return next(node for node, each in cluster.live_replicas(group).items() if each.is_leader)
-
-
-@contextlib.contextmanager
-def failover(cluster, *, is_silent=False, group=1):
-    """Leave a group without a leader during the block. Yields a node that keeps running."""
-    lost = leader_of(cluster, group)
-    others = [node for node in cluster.live_replicas(group) if node != lost]
-    others.sort(key=lambda node: node != leader_of(cluster, len(cluster._groups()) + 1 - group))
-    outsiders = [node for node in cluster.nodes if node != lost and node not in others]
-    for loop in cluster.nodes[others[1]].loops:
-        loop.pause(60.0)
-    if is_silent:
-        for loop in cluster.nodes[lost].loops:
-            loop.pause(60.0)
-    else:
-        cluster.nodes[lost].is_kept_down = True
-        cluster.nodes[lost].kill()
-    let_pass(cluster, 0.05)
-    yield (outsiders or others)[0]
-    let_pass(cluster, OUTAGE_SECONDS)
-    for loop in cluster.nodes[others[1]].loops:
-        loop.resume()
-    let_pass(cluster, 6.0)
-
-
-def talk_to(cluster, node, talk):
-    """Begin `talk` on a new connection, which is closed afterwards. Returns its task."""
-
-    async def run():
-        address = cluster.nodes[node].host, CLIENT_PORT
-        with contextlib.closing(await Connection.open(address)) as connection:
-            return await talk(connection)
-
-    return cluster._make_loop("client").create_task(run())
-
-
-def lengths(cluster, node):
-    return [int(each) for each in ask(cluster, node, "LLEN b", "LLEN a")]
 
 
 @pytest.mark.parametrize(

@@ -1,50 +1,12 @@
 """A node or gateway that has stood still runs no command that its client has given up."""
 
-import asyncio
 import dataclasses
 
 import pytest
 
 from tests.sim.gateways import GATEWAY
-from tests.sim.plans import CLIENT_PORT, host_of
+from tests.sim.outages import LONG_SECONDS, SHORT_SECONDS, Client, freeze, roles
 from tests.sim.scripted import ask, let_pass, scripted
-
-SHORT_SECONDS, LONG_SECONDS = 2.0, 7.0
-
-
-class Client(asyncio.Protocol):
-    def __init__(self, cluster, node):
-        self.received, self.is_closed = b"", False
-        self._loop = loop = cluster._make_loop("of a client")
-        loop.create_task(loop.create_connection(lambda: self, host_of(node), CLIENT_PORT))
-        let_pass(cluster, 0.05)
-
-    def connection_made(self, transport):
-        self._transport = transport
-
-    def data_received(self, data):
-        self.received += data
-
-    def connection_lost(self, _error):
-        self.is_closed = True
-
-    def send(self, line):
-        self._loop.enter(lambda: self._transport.write(line.encode() + b"\r\n"))
-
-    def close(self):
-        self._loop.enter(self._transport.close)
-
-
-def freeze(cluster, node, seconds):
-    for loop in (cluster.nodes | cluster.gateways)[node].loops:
-        loop.pause(seconds)
-
-
-def roles(cluster, is_leader):
-    """Return the node to freeze, and another."""
-    [(leader, _)] = cluster._leader(1)
-    frozen = leader if is_leader else leader % 3 + 1
-    return frozen, frozen % 3 + 1
 
 
 @pytest.mark.parametrize("is_leader", [False, True])

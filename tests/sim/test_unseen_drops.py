@@ -13,12 +13,23 @@ from tests.sim.load import (
     charge_for_scripts,
     make_long,
 )
+from tests.sim.outages import (
+    FAR,
+    LONG_SECONDS,
+    NEAR,
+    SHORT_SECONDS,
+    Client,
+    failover,
+    freeze,
+    lengths,
+    push,
+    roles,
+    talk_to,
+)
 from tests.sim.plans import quick, small, with_senders
 from tests.sim.scripted import ask, let_pass, scripted
 from tests.sim.senders import JUDGED
 from tests.sim.simulation import Simulation
-from tests.sim.test_abandoned_commands import FAR, NEAR, failover, lengths, push, talk_to
-from tests.sim.test_standstill import LONG_SECONDS, SHORT_SECONDS, Client, freeze, roles
 
 TIMEOUT = {"client.request_timeout_seconds": 1}
 

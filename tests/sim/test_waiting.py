@@ -6,8 +6,8 @@ from rafter_kv.version import OWN_CLIENT_NAMES
 from rafterd.kv_service.router import lanes
 from tests.sim.gateways import GATEWAY
 from tests.sim.load import GAVE_UP, Application, charge_for_scripts, make_long, script
+from tests.sim.outages import Client
 from tests.sim.scripted import ask, let_pass, scripted, send
-from tests.sim.test_standstill import Client
 
 TIMEOUT_SECONDS, PATIENCE_SECONDS, LONG_SECONDS = 4.0, 5.0, 7.0
 BUSY, IDLE = b"{b}n", b"{a}n"

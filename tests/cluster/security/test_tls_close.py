@@ -10,7 +10,7 @@ import pytest
 import redis
 
 from tests.cluster.kit import HOST, running_cluster
-from tests.cluster.security.test_tls import Certificates
+from tests.cluster.security.certificates import Certificates
 from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.slow
