@@ -511,3 +511,34 @@ def test_a_certificate_is_a_nodes_if_one_of_its_names_is_exactly_the_nodes(
     assert (tls.check(certificate, 2) is None) is is_node
     assert tls.check({}, 2) is not None
     assert tls.check(None, 2) is not None
+
+
+@pytest.mark.slow
+@every_loop
+def test_nodes_that_remove_a_ca_together_do_not_take_each_other_for_ended(
+    loop_kind: str, authority: Authority
+) -> None:
+    async def main() -> None:
+        nodes, kept = addresses(1, 2), authority.ca.read_bytes()
+        authority.ca.write_bytes(kept + Authority(authority.directory, "old").ca.read_bytes())
+        tls = {node: authority.tls(node) for node in nodes}
+        one, other = (Peer(make_hello(node), nodes, tls=tls[node]) for node in nodes)
+        ends: list[int] = []
+        async with one:
+            async with other:
+                await exchange(one, other)
+                one.exchanger.watch_ends(lambda node, _shard: ends.append(node))
+                authority.ca.write_bytes(kept)
+                contexts, before = tls[2].read(), {*tls[2].sessions}
+                tls[1].use(tls[1].read())
+                while True:
+                    if any(each._object.server_side for each in {*tls[2].sessions} - before):
+                        break
+                    await asyncio.sleep(0)
+                tls[2].use(contexts)  # during the handshake of the next link
+                await until(lambda: one.exchanger.counters.connect_failures_total > 0)
+                await exchange(one, other)
+                assert not ends
+            await until(lambda: 2 in ends)
+
+    run(loop_kind, main())
