@@ -122,3 +122,20 @@ def test_a_thawed_gateway_serves_no_user_that_was_deleted_meanwhile(seconds):
         assert old.is_closed
         assert other.received.startswith(b"-WRONGPASS")
         assert ask(cluster, GATEWAY, "GET count") == ["None"]
+
+
+def test_a_thawed_gateway_drops_what_is_given_up_while_it_waits_for_a_node():
+    with scripted(nodes=1, gateways=1) as cluster:
+        gone, patient, hasty = (Client(cluster, GATEWAY) for _ in range(3))
+        freeze(cluster, GATEWAY, SHORT_SECONDS)
+        freeze(cluster, 1, SHORT_SECONDS + 1.5)
+        let_pass(cluster, SHORT_SECONDS + 0.2)
+        gone.send("INCR gone")
+        patient.send("INCR patient")
+        hasty.send("INCR hasty")
+        hasty.close()
+        let_pass(cluster, 1.0)
+        gone.close()
+        let_pass(cluster, 1.0)
+        assert ask(cluster, 1, "GET gone", "GET hasty") == ["None", "1"]
+        assert patient.received == b":1\r\n"

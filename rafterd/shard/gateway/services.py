@@ -195,6 +195,8 @@ class GatewayServices(ClientServices[GatewayHost]):
 
         def end_doubt(_greeting: object) -> None:
             clients.doubts -= 1
+            # What a client has given up meanwhile is dropped, as after a failover.
+            clients.overload.failover_seconds = self._loop.time()
 
         self._queries.request(partial(Greet, version=__version__), end_doubt, is_write=False)
 
