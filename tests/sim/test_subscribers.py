@@ -246,3 +246,26 @@ def test_a_restart_does_not_publish_old_messages_to_a_gateway():
         strike(cluster.nodes[1], "restart")
         let_pass(cluster, 4.0)
         assert not subscriber.heard
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_a_node_that_leads_right_after_catching_up_does_not_publish_old_messages(seed):
+    with scripted(gateways=1, seed=seed) as cluster:
+        leader, near, far = roles(cluster)
+        cluster.nodes[far].kill()
+        ask(cluster, near, SCRIPT, SCRIPT)
+        let_pass(cluster, 20.0)
+        subscriber = Subscriber(cluster, near if seed else GATEWAY, "SUBSCRIBE news")
+        bring_back(cluster.nodes[far])
+        while not has_applied_a_message(cluster.nodes[far]):
+            let_pass(cluster, 0.001)
+        cluster.nodes[leader].kill()
+        let_pass(cluster, 3.0)
+        ask(cluster, near, SCRIPT)
+        let_pass(cluster, 0.5)
+        assert (subscriber.numbers, subscriber.is_closed) == ([3], False)
+
+
+def has_applied_a_message(node):
+    with contextlib.suppress(AttributeError, LookupError):  # while it starts
+        return node.shards[0].services._data_groups._sources[1].index > 0
