@@ -33,6 +33,7 @@ from rafterd.multiraft.declarations import (
     Redis,
     Seconds,
     Section,
+    Since,
     Variable,
 )
 from rafterd.multiraft.placement import group_members
@@ -383,9 +384,9 @@ class GatewaySection(Section, frozen=True):
     """After SIGTERM, serve until all clients have gone, but at most this long."""
     tcp: bool = True
     """Listen on `client.listen`. Without it, clients use `client.unixsocket`."""
-    require_certificates: bool = True
+    require_certificates: Annotated[bool, Since(9)] = True
     """If the nodes require client certificates, refuse to listen on TCP without `client.tls_ca`."""
-    client_bytes_max: Annotated[int, Meta(ge=16 << 20, le=1 << 40)] = 256 << 20
+    client_bytes_max: Annotated[int, Meta(ge=16 << 20, le=1 << 40), Since(9)] = 256 << 20
     """Upper limit of the budget for requests and unread replies: see `node.maxmemory_clients`."""
 
 

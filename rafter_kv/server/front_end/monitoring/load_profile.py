@@ -1,6 +1,6 @@
 """Estimates from samples which commands, scripts, keys and clients keep a shard busy."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any, Final, TypeAlias
 
@@ -45,7 +45,7 @@ class Ranking:
         self._calls[label] = self._calls.get(label, 0) + calls
         self._ticks[label] = self._ticks.get(label, 0) + ticks
 
-    def add_rows(self, rows: Iterable[list[Any]]) -> None:
+    def add_rows(self, rows: Iterable[Sequence[Any]]) -> None:
         """Add the `rows` of another ranking."""
         for row in rows:
             self.add(tuple(row[:-2]), row[-2], row[-1])

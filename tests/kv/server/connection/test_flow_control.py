@@ -89,8 +89,10 @@ def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
             assert client.socket.recv(1) == b"*"
         turns = front.slice_turns
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    wait_for(lambda: client_count(server) == 0)
+    connections = front.clients.connections
+    wait_for(lambda: server.call(lambda: all(each.state.is_gone for each in connections.values())))
     server.call(front.release)
+    wait_for(lambda: client_count(server) == 0)
     wait_for(lambda: front.slice_turns > turns + 400)
     wait_for(lambda: sys.getrefcount(value) < 10)
 

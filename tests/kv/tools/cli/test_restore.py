@@ -24,7 +24,9 @@ def server() -> Iterator[RespServer]:
         for name in (b"SELECT", b"SCRIPT", b"FUNCTION"):
             running.handlers[name] = lambda _: b"+OK\r\n"
         running.handlers[b"DBSIZE"] = lambda _: b":%d\r\n" % len(running.values)
-        running.handlers[b"RAFTER.NODE"] = lambda _: b"*0\r\n"
+        running.handlers[b"RAFTER.NODE"] = lambda words: (
+            b":1\r\n" if b'"show"' in words[2] else b"*0\r\n"
+        )
         yield running
 
 
@@ -130,9 +132,8 @@ def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None
     assert b"a: ERR no such thing\n" in done.stderr
     assert b"Error: 2 keys were refused; the first reasons are above\n" in done.stderr
     assert b"Clients get -LOADING" in done.stderr
-    assert [b'"begin"' in each[2] for each in server.commands if each[0] == b"RAFTER.NODE"] == [
-        True
-    ]
+    marks = [each[2] for each in server.commands if each[0] == b"RAFTER.NODE"]
+    assert [b'"begin"' in each for each in marks if b'"show"' not in each] == [True]
 
 
 @pytest.mark.slow
