@@ -39,6 +39,7 @@ from rafterd.shard.guest_desk import (
     GuestState,
     StateNoted,
 )
+from rafterd.shard.leader_alerts import LeadersChanged
 from rafterd.shard.memory.address_space import SpareSpace
 from rafterd.shard.memory.limit import MemoryExcess, MemoryFree, MemoryFull
 from rafterd.split_policy.survey import Busy, SurveyQuestion, SurveyReport
@@ -82,6 +83,7 @@ SAMPLES: list[tuple[AdminMessage, str]] = [
             "1213141591dc0014000102030405060708090a0b0c0d0e0f101112130701ce6b49d20000"
         ),
     ),
+    (LeadersChanged(), "91af6c6561646572732d6368616e676564"),
     (MemoryFull(reason=2), "92ab6d656d6f72792d66756c6c02"),
     (MemoryFree(size_bytes=1048576), "92ab6d656d6f72792d66726565ce00100000"),
     (SpareSpace(size_bytes=1048576), "92ab73706172652d7370616365ce00100000"),

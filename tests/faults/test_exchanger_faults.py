@@ -208,10 +208,14 @@ def test_a_stalled_receiver_makes_post_refuse_at_its_bound_and_loses_nothing(
     async def main() -> None:
         async with pair() as two:
             two.proxy.set(there=STALLED)
+
+            def pending_bytes() -> int:  # with the long replies
+                return sum(state.pending_bytes for _, _, state in two.first.exchanger.peers())
+
             while two.post(1, b"x" * 65536):
-                assert two.first.exchanger.pending_bytes(2, 0) <= FAULTY.pending_bytes_max
+                assert pending_bytes() <= FAULTY.pending_bytes_max
                 await asyncio.sleep(0)
-            assert two.first.exchanger.pending_bytes(2, 0) > FAULTY.pending_bytes_max - 66000
+            assert pending_bytes() > FAULTY.pending_bytes_max - 66000
             two.proxy.heal()
             await two.until_arrived()
             assert two.post(3) == 3

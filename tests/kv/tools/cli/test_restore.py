@@ -24,9 +24,12 @@ def server() -> Iterator[RespServer]:
         for name in (b"SELECT", b"SCRIPT", b"FUNCTION"):
             running.handlers[name] = lambda _: b"+OK\r\n"
         running.handlers[b"DBSIZE"] = lambda _: b":%d\r\n" % len(running.values)
-        running.handlers[b"RAFTER.NODE"] = lambda words: (
-            b":1\r\n" if b'"show"' in words[2] else b"*0\r\n"
-        )
+
+        def mark(arguments: list[bytes]) -> bytes:
+            has_begun = any(b'"begin"' in each[-1] for each in running.commands)
+            return b":%d\r\n" % has_begun if b'"show"' in arguments[-1] else b"*0\r\n"
+
+        running.handlers[b"RAFTER.NODE"] = mark
         yield running
 
 
