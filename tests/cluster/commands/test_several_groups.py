@@ -62,7 +62,9 @@ def misses_a_node(node: Node) -> bool:
 
 def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path) -> None:
     """redis-py does not ask a shard again that has answered, whatever that takes over meanwhile."""
-    with running_cluster(tmp_path, 3, groups=GROUPS, extra=CLUSTER_MODE) as cluster:
+    # With leases the election waits for its timeout, so it falls into the scan.
+    extra = {**CLUSTER_MODE, "raft": 'read_mode = "lease"'}
+    with running_cluster(tmp_path, 3, groups=GROUPS, extra=extra) as cluster:
         front, lost, other = cluster
         client = RedisCluster(host=HOST, port=front.client_port)
         for key in KEYS:

@@ -118,6 +118,16 @@ def assert_refuses_to_count(client: Any) -> None:
     assert [*map(type, replies)] == [ClusterDownError] * 2
 
 
+def test_scan_at_a_replica_lists_its_primary_for_a_host_that_has_sent_it_other_keys(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.leaders.update({2: 2, 6: 2})
+    with redis.Redis(port=shard.port) as client:
+        client.get(tag_of(4))
+        lose_groups(front_end, {4: 3})
+        assert sorted(client.scan_iter()) == keys_of(OWN)
+
+
 def test_scan_at_a_replica_also_lists_what_it_may_have_led(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
