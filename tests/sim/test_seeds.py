@@ -4,7 +4,7 @@ import pytest
 
 from tests.sim.campaign import run_seed
 from tests.sim.mailboxes import PASSED
-from tests.sim.plans import quick, small, with_moving_connections
+from tests.sim.plans import quick, small, with_gateways, with_moving_connections, with_senders
 from tests.support.scale import first_in_ci, scaled
 
 
@@ -39,3 +39,8 @@ def test_a_backup_succeeds_in_a_pause_of_transactions_that_outlast_the_request_t
 def test_no_transaction_remains_after_the_pipelines_of_clients_that_gave_up() -> None:
     run = run_seed(140987450718)  # they take a minute
     assert not run.violation, f"{run.plan}\n{run.violation}"
+
+
+def test_a_leader_that_steps_down_with_called_waiters_leaves_no_reference_cycle() -> None:
+    run = run_seed(1900017, lambda plan: quick(with_senders(small(with_gateways(plan)))))
+    assert not run.violation
