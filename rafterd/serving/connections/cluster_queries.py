@@ -207,7 +207,10 @@ class ClusterQueries:
         elif self._node not in self._registry.guests:
             self._gather(self._of_guests, self._guests(query), query, token, own, finish)
         elif query[0] != PROFILE:
-            own(finish) if self._is_new(query, token) else finish([])
+            if self._is_new(query, token):
+                own(finish)
+            else:
+                finish([])
         elif node == self.home:
             own(lambda answers: finish([each or SILENT for each in answers]))
         else:  # its samples would overlap with those for the other node
